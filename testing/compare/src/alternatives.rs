@@ -4,6 +4,7 @@
 mod cell;
 mod copies;
 mod disk;
+mod etcd;
 mod measuring;
 pub(crate) mod moving;
 mod path;
@@ -12,6 +13,7 @@ mod redis_benchmark;
 mod results;
 mod ring_of_redis;
 mod router;
+mod safe_sets;
 mod transactions;
 
 use std::num::{NonZeroU32, NonZeroU64};
@@ -26,6 +28,7 @@ use crate::goals::missed;
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, data_directory, output_of};
 use cell::Durability;
+use copies::cost::Cost;
 use moving::results::Moves;
 use results::Row;
 
@@ -47,15 +50,16 @@ const TOLD_WITHIN: Duration = Duration::from_secs(10);
 /// Absolute figures move from machine to machine: the ratios count. All sides are up all the time
 /// and take turns. Goals that are missed are listed at the end; that is no failure.
 ///
-/// It needs Debian's nutcracker, redis-server, redis-tools and util-linux.
+/// It needs Debian's nutcracker, redis-server, redis-tools and util-linux; `copies` needs
+/// etcd-server too.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask peers", no_binary_name = true)]
 struct Options {
     #[command(subcommand)]
     comparison: Comparison,
-    /// Keys that are there, and are chosen from
-    #[arg(long, value_name = "N", global = true, default_value = "1000000")]
-    keys: NonZeroU64,
+    /// Keys that are there, and are chosen from [default: 1000000; for copies 100000]
+    #[arg(long, value_name = "N", global = true)]
+    keys: Option<NonZeroU64>,
     /// The disk takes N writes a second from everybody, as a volume in a cloud does; needs root and
     /// cgroup v1
     #[arg(long, value_name = "N", global = true)]
@@ -76,8 +80,8 @@ enum Comparison {
     /// What is in front alone: ringkv's router and nutcracker before the same redis-servers, which
     /// keep nothing on disk, and one of these with nothing before it
     Router(router::RouterAlone),
-    /// Three copies: ringkv with --copies 3, a redis-server with two replicas, and ringkv with one
-    /// copy
+    /// Three copies: ringkv with --copies 3, ringkv with one copy, three etcds, and Redis with two
+    /// replicas of each master; takes about three minutes
     Copies(copies::ThreeCopies),
     /// From 3 servers to 4: `ringkv scale 4`, and `redis-cli --cluster reshard` to an empty master
     Moving(moving::Moving),
@@ -115,6 +119,7 @@ impl Setup<'_> {
 pub(crate) struct Findings {
     rows: Vec<Row>,
     moves: Vec<Moves>,
+    costs: Vec<Cost>,
     /// What could not be measured.
     failures: Vec<String>,
 }
@@ -126,13 +131,21 @@ pub(crate) struct Findings {
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(words);
     packages::provide(&PROGRAMS, !options.no_install)?;
+    if matches!(&options.comparison, Comparison::Copies(copies) if copies.has_etcd()) {
+        packages::provide(&[("etcd", "etcd-server")], !options.no_install)?;
+    }
     let program = release::given_or_built(options.program.as_deref())?;
     let directory = data_directory("peers")?;
     let slowed = options.disk_writes.map(|writes| disk::Slowed::to(writes, directory.path()));
     let _slowed = slowed.transpose()?;
     let conditions = output_of(command("sh", TOLD_WITHIN).args(["-c", CONDITIONS]).arg(&program))?;
     println!("{conditions}cargo xtask peers {}", words.join(" "));
-    let setup = Setup { program: &program, directory: directory.path(), keys: options.keys.get() };
+    let keys = match (options.keys, &options.comparison) {
+        (Some(keys), _) => keys.get(),
+        (None, Comparison::Copies(_)) => 100_000,
+        (None, _) => 1_000_000,
+    };
+    let setup = Setup { program: &program, directory: directory.path(), keys };
     let mut findings = Findings::default();
     let result = match &options.comparison {
         Comparison::Path(path) => path.run(&setup, &mut findings),
@@ -149,10 +162,13 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
 
 impl Findings {
     fn print(&self) {
-        let Self { rows, moves, .. } = self;
+        let Self { rows, moves, costs, .. } = self;
         if !rows.is_empty() {
             println!("\n{}", results::table(rows));
             println!("sides without load used of a processor: {}", results::idle_share(rows));
+        }
+        if !costs.is_empty() {
+            println!("\n{}", copies::cost::table(costs));
         }
         if !moves.is_empty() {
             println!("\n{}", moving::results::table(moves));

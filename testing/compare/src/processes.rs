@@ -176,6 +176,12 @@ pub(crate) fn memory_of(pid: u32) -> anyhow::Result<Memory> {
     Memory::parse(&status).with_context(|| format!("process {pid} has ended"))
 }
 
+/// The same where each page is divided among the processes that share it, so that it adds up.
+pub(crate) fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
+    let sums = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
+    proc_files::mib(&sums, "Pss:").with_context(|| format!("process {pid} has ended"))
+}
+
 fn stat_of(pid: u32) -> anyhow::Result<Stat> {
     Stat::of(pid).with_context(|| format!("process {pid} has ended"))
 }

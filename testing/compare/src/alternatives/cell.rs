@@ -14,6 +14,15 @@ const VALUES: [u32; 3] = [16, 256, 1024];
 /// From so many connections on, SETs share their fsyncs.
 const MANY_CONNECTIONS: u32 = 50;
 
+/// Sides beside which ringkv has goals.
+pub(crate) const NUTCRACKER: &str = "nutcracker";
+pub(crate) const DIRECT: &str = "direct";
+pub(crate) const BEFORE: &str = "before";
+pub(crate) const ONE_COPY: &str = "one copy";
+pub(crate) const ETCD: &str = "etcd";
+pub(crate) const REDIS: &str = "redis";
+pub(crate) const SHARDED_REDIS: &str = "sharded redis";
+
 /// Which command is counted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
@@ -109,11 +118,23 @@ impl Cell {
         u64::from(self.connections) * u64::from(self.pipeline)
     }
 
+    /// How many times as fast as that side ringkv has to be.
+    pub(crate) fn goal(&self, durability: Durability, side: &str) -> Option<f64> {
+        match (side, durability, self.kind) {
+            (NUTCRACKER, ..) => self.goals(durability)[0],
+            (DIRECT, ..) => self.goals(durability)[1],
+            (BEFORE, ..) => Some(0.97),
+            (ONE_COPY, _, Kind::Get) => Some(0.95),
+            (ETCD, Durability::Always, Kind::SafeSet) => Some(3.0),
+            (REDIS | SHARDED_REDIS, Durability::Always, Kind::SafeSet) => Some(1.0),
+            _ => None,
+        }
+    }
+
     /// How many times as fast as nutcracker ringkv has to be, and as a server by itself.
-    pub(crate) fn goals(&self, durability: Durability) -> [Option<f64>; 2] {
+    fn goals(&self, durability: Durability) -> [Option<f64>; 2] {
         match (durability, self.kind) {
-            (_, Kind::Multi) => [None, None],
-            (_, Kind::SafeSet) => [Some(1.0), None],
+            (_, Kind::Multi | Kind::SafeSet) => [None, None],
             (Durability::Memory, _) => match self.pipeline {
                 1 => [Some(1.2), Some(0.88)],
                 2..16 => [Some(1.0), None],
@@ -178,6 +199,21 @@ mod tests {
         let cells = Cell::all(Durability::Always);
         assert_eq!(cells.len(), 2 * 27 + 1);
         assert!(cells.iter().enumerate().all(|(n, cell)| !cells[..n].contains(cell)));
+    }
+
+    #[test]
+    fn a_goal_depends_on_the_other_side() {
+        for (cell, side, expected) in [
+            ("safe-set,50,1,16", ETCD, Some(3.0)),
+            ("safe-set,50,1,16", REDIS, Some(1.0)),
+            ("safe-set,1,1,16", SHARDED_REDIS, Some(1.0)),
+            ("safe-set,50,1,16", ONE_COPY, None),
+            ("get,50,1,16", ONE_COPY, Some(0.95)),
+            ("multi,1,1,16", BEFORE, Some(0.97)),
+        ] {
+            let goal = cell.parse::<Cell>().unwrap().goal(Durability::Always, side);
+            assert_eq!(goal, expected, "{cell} {side}");
+        }
     }
 
     #[test]

@@ -1,17 +1,17 @@
 //! Shell. Cells, measured by redis-benchmark on the sides of a comparison in turn.
 
 use std::num::NonZeroU32;
-use std::process;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::{Cell, Durability, Kind};
+use super::cell::{Cell, Durability, Kind, NUTCRACKER};
 use super::redis_benchmark::{Outcome, arguments, parse, requests_for};
 use super::results::{Row, Sample};
-use super::{Findings, Setup, transactions};
+use super::{Findings, Setup, safe_sets, transactions};
+use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, command, cpu_seconds, cpu_seconds_of_ended, output_of};
 use crate::redis_client::protocol::Owners;
 use crate::redis_client::{read, write_all};
@@ -28,9 +28,6 @@ const CONNECTIONS_BESIDE: u32 = 8;
 const START_BESIDE: Duration = Duration::from_millis(300);
 /// As many keys are read before a measurement to see that they are there.
 const KEYS_READ: u64 = 1_000;
-
-/// The side that has to be asked to wait for its replicas.
-pub(crate) const REPLICATED_REDIS: &str = "redis";
 
 /// How cells are measured.
 #[derive(Debug, Args)]
@@ -56,6 +53,7 @@ pub(crate) struct Measuring {
 pub(crate) struct Side {
     pub(crate) name: &'static str,
     pub(crate) port: u16,
+    pub(crate) protocol: Protocol,
     /// In front of the servers.
     pub(crate) front: Vec<u32>,
     pub(crate) servers: Vec<u32>,
@@ -63,13 +61,48 @@ pub(crate) struct Side {
     pub(crate) script_ports: Vec<u16>,
 }
 
+/// How a side is written to.
+#[derive(Clone)]
+pub(crate) enum Protocol {
+    /// SET.
+    Plain,
+    /// SET and WAIT, to that one of these ports which has the key.
+    Wait { masters: Vec<u16> },
+    /// Put, to that one of these ports which leads.
+    Etcd { members: Vec<u16> },
+}
+
 impl Side {
-    fn processes(&self) -> impl Iterator<Item = u32> {
+    pub(crate) fn of(name: &'static str, cluster: &LocalCluster) -> Self {
+        Self {
+            name,
+            port: cluster.port,
+            protocol: Protocol::Plain,
+            front: cluster.routers(),
+            servers: [cluster.servers(), vec![cluster.supervisor()]].concat(),
+            script_ports: vec![cluster.port],
+        }
+    }
+
+    fn takes_part(&self, kind: Kind) -> bool {
+        match self.protocol {
+            Protocol::Plain => !is_own(kind) || self.name != NUTCRACKER,
+            Protocol::Wait { .. } | Protocol::Etcd { .. } => kind == Kind::SafeSet,
+        }
+    }
+
+    pub(crate) fn processes(&self) -> impl Iterator<Item = u32> {
         self.front.iter().chain(&self.servers).copied()
     }
 }
 
 impl Measuring {
+    /// With these cells, unless some are given.
+    pub(crate) fn by_default(&self, cells: &[Cell]) -> Self {
+        let cells = if self.cells.is_empty() { cells } else { &self.cells };
+        Self { cells: cells.to_vec(), ..*self }
+    }
+
     /// Measures the cells. Before those of a value size every key gets a value of that size; a cell
     /// that fails is told and does not keep the others from being measured.
     pub(crate) fn run(
@@ -87,7 +120,12 @@ impl Measuring {
         for cells in cells.chunk_by(|one, other| one.value_bytes == other.value_bytes) {
             let [Cell { value_bytes, .. }, ..] = cells else { continue };
             for side in sides {
-                let owners = Owners::of(&[side.port]);
+                let owners = match &side.protocol {
+                    Protocol::Plain => Owners::of(&[side.port]),
+                    Protocol::Wait { masters } => Owners::of(masters),
+                    // It is never read, and adds a revision whether a key is there or not.
+                    Protocol::Etcd { .. } => continue,
+                };
                 write_all(&owners, setup.keys, *value_bytes).context(side.name)?;
                 let some = (0..setup.keys).step_by(setup.keys.div_ceil(KEYS_READ) as usize);
                 read(&owners, &some, *value_bytes).context(side.name)?;
@@ -116,14 +154,14 @@ impl Measuring {
         durability: Durability,
         setup: &Setup<'_>,
     ) -> anyhow::Result<Row> {
-        let has_it = |side: &&Side| !is_own(cell.kind) || side.name != "nutcracker";
+        let has_it = |side: &&Side| side.takes_part(cell.kind);
         let sides: &[Side] = &sides.iter().filter(has_it).cloned().collect::<Vec<_>>();
         let rates = sides.iter().map(|side| trial(cell, side, setup));
         let rates: Vec<f64> = rates.collect::<anyhow::Result<_>>()?;
         let requests = requests_for(self.seconds.get().into(), &rates, cell);
         let rounds =
             Rounds::measure(self.rounds, sides, |side| sample(cell, side, sides, requests, setup))?;
-        Ok(Row { durability, cell: *cell, requests, rounds })
+        Ok(Row { durability, cell: *cell, servers: None, requests, rounds })
     }
 }
 
@@ -163,7 +201,7 @@ fn sample(
         front_cpu_seconds: after[0] - before[0],
         servers_cpu_seconds: after[1] - before[1],
         idle_share: (after[2] - before[2]) / seconds,
-        client_share: client / seconds,
+        client_share: client * per_second / requests as f64,
     })
 }
 
@@ -190,11 +228,10 @@ fn benchmark(
     requests: u64,
     setup: &Setup<'_>,
 ) -> anyhow::Result<(Outcome, f64)> {
-    if is_own(cell.kind) {
-        let before = cpu_seconds(&[process::id()])?;
-        let waits = side.name == REPLICATED_REDIS;
-        let outcome = transactions::benchmark(cell, side.port, waits, requests, setup.keys)?;
-        return Ok((outcome, cpu_seconds(&[process::id()])? - before));
+    match cell.kind {
+        Kind::Multi => return transactions::benchmark(cell, side.port, requests, setup.keys),
+        Kind::SafeSet => return safe_sets::benchmark(cell, side, requests, setup.keys),
+        _ => {}
     }
     let _beside = if cell.kind == Kind::GetBesideSet {
         let sets = Cell { kind: Kind::Set, connections: CONNECTIONS_BESIDE, ..*cell };

@@ -1,11 +1,13 @@
 //! Shell. The whole path: ringkv with its servers, beside nutcracker with as many redis-servers,
 //! and beside a single redis-server with nothing before it, in the same durability.
 
+use std::path::PathBuf;
+
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::Durability;
-use super::measuring::{Measuring, Side};
+use super::cell::{BEFORE, DIRECT, Durability, NUTCRACKER};
+use super::measuring::{Measuring, Protocol, Side};
 use super::programs::{nutcracker, pids, redis_servers};
 use super::{Findings, Setup};
 
@@ -21,6 +23,9 @@ pub(crate) struct WholePath {
     /// Run ringkv's router and each of its servers in a process of its own, not all in one
     #[arg(long)]
     apart: bool,
+    /// Measure beside this other ringkv, in the place of nutcracker and Redis
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
 }
 
 impl WholePath {
@@ -33,26 +38,30 @@ impl WholePath {
             let directory = tempfile::tempdir_in(setup.directory)?;
             let setup = Setup { directory: directory.path(), ..*setup };
             let cluster = setup.cluster(SERVERS, durability, self.apart)?;
+            if let Some(file) = &self.before {
+                let program = &file.canonicalize().with_context(|| file.display().to_string())?;
+                let other = Setup { program, directory: &setup.directory.join(BEFORE), ..setup };
+                let before = other.cluster(SERVERS, durability, self.apart)?;
+                let sides = [Side::of("ringkv", &cluster), Side::of(BEFORE, &before)];
+                self.measuring.run(&sides, durability, &setup, findings)?;
+                continue;
+            }
             let servers = redis_servers(SERVERS + 1, setup.directory, durability, "")?;
             let (alone, servers) = servers.split_first().context("no server")?;
             let proxy = nutcracker(setup.directory, servers)?;
             let sides = [
+                Side::of("ringkv", &cluster),
                 Side {
-                    name: "ringkv",
-                    port: cluster.port,
-                    front: cluster.routers(),
-                    servers: [cluster.servers(), vec![cluster.supervisor()]].concat(),
-                    script_ports: vec![cluster.port],
-                },
-                Side {
-                    name: "nutcracker",
+                    name: NUTCRACKER,
+                    protocol: Protocol::Plain,
                     port: proxy.port,
                     front: vec![proxy.process.id()],
                     servers: pids(servers),
                     script_ports: servers.iter().map(|server| server.port).collect(),
                 },
                 Side {
-                    name: "direct",
+                    name: DIRECT,
+                    protocol: Protocol::Plain,
                     port: alone.port,
                     front: Vec::new(),
                     servers: vec![alone.process.id()],

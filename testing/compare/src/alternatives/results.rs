@@ -30,6 +30,8 @@ pub(crate) struct Sample {
 pub(crate) struct Row {
     pub(crate) durability: Durability,
     pub(crate) cell: Cell,
+    /// Where a comparison varies their number.
+    pub(crate) servers: Option<usize>,
     /// Requests of each round.
     pub(crate) requests: u64,
     pub(crate) rounds: Rounds<Sample>,
@@ -38,11 +40,12 @@ pub(crate) struct Row {
 impl Row {
     /// As people name it.
     pub(crate) fn name(&self) -> String {
-        format!("{} {}", self.durability.name(), self.cell)
+        let servers = self.servers.map(|servers| format!(", {servers} servers"));
+        format!("{} {}{}", self.durability.name(), self.cell, servers.unwrap_or_default())
     }
 
     /// The sides, from ours on.
-    fn sides(&self) -> impl Iterator<Item = (usize, &'static str)> {
+    pub(crate) fn sides(&self) -> impl Iterator<Item = (usize, &'static str)> {
         (0..).map_while(|side| Some((side, self.rounds.of_side(side).next()?.side)))
     }
 
@@ -53,11 +56,10 @@ impl Row {
 
     /// The ratios that have a goal.
     pub(crate) fn goals(&self) -> Vec<Figure> {
-        let goals = self.cell.goals(self.durability);
-        let others = self.sides().skip(1).zip(goals);
-        let figures = others.filter_map(|((side, name), goal)| {
+        let figures = self.sides().skip(1).filter_map(|(side, name)| {
+            let goal = self.cell.goal(self.durability, name)?;
             let what = format!("{}, ringkv ÷ {name}", self.name());
-            Some(Figure::new(what, self.ratio(side).median, Goal::AtLeast(goal?)))
+            Some(Figure::new(what, self.ratio(side).median, Goal::AtLeast(goal)))
         });
         figures.collect()
     }
@@ -133,7 +135,7 @@ mod tests {
                 })
             });
         let (durability, cell) = (Durability::Everysec, cell.parse().unwrap());
-        Row { durability, cell, requests: 500_000, rounds: rounds.unwrap() }
+        Row { durability, cell, servers: None, requests: 500_000, rounds: rounds.unwrap() }
     }
 
     #[test]

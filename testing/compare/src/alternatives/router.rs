@@ -16,8 +16,8 @@ use std::time::Duration;
 use anyhow::Context;
 use clap::Args;
 
-use super::cell::Durability;
-use super::measuring::{Measuring, Side};
+use super::cell::{DIRECT, Durability, NUTCRACKER};
+use super::measuring::{Measuring, Protocol, Side};
 use super::programs::{Server, nutcracker, pids, ready, redis_servers};
 use super::ring_of_redis::{FLAGS, claims, membership};
 use super::{Findings, Setup};
@@ -53,14 +53,15 @@ impl RouterAlone {
         let side = |name, port, front| Side {
             name,
             port,
+            protocol: Protocol::Plain,
             front,
             servers: pids(&servers),
             script_ports: ports.clone(),
         };
         let sides = [
             side("ringkv", router.port, vec![router.process.id()]),
-            side("nutcracker", proxy.port, vec![proxy.process.id()]),
-            side("direct", *ports.first().context("no server")?, Vec::new()),
+            side(NUTCRACKER, proxy.port, vec![proxy.process.id()]),
+            side(DIRECT, *ports.first().context("no server")?, Vec::new()),
         ];
         self.measuring.run(&sides, durability, setup, findings)
     }

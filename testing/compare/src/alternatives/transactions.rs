@@ -1,31 +1,38 @@
 //! Shell. What redis-benchmark does not send: transactions of MULTI, SET, GET and EXEC on two keys
-//! of one hash tag, and a SET with a WAIT for a replica.
+//! of one hash tag.
 
-use std::thread;
 use std::time::{Duration, Instant};
+use std::{process, thread};
 
 use anyhow::{anyhow, ensure};
 
-use super::cell::{Cell, Kind};
+use super::cell::Cell;
 use super::redis_benchmark::Outcome;
+use crate::processes::cpu_seconds;
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Random, command, key, value};
 use crate::traffic::percentile;
 
-/// Has each connection of the cell send its pipeline at once. Where that is asked for, it `waits`
-/// for a replica by itself.
+/// Has each connection of the cell send its pipeline at once.
 pub(crate) fn benchmark(
     cell: &Cell,
     port: u16,
-    waits: bool,
     requests: u64,
     keys: u64,
-) -> anyhow::Result<Outcome> {
-    let (times, began) = (requests / cell.at_once(), Instant::now());
+) -> anyhow::Result<(Outcome, f64)> {
+    let client = |seed| move || client(cell, port, requests / cell.at_once(), keys, Random(seed));
+    together(cell, (0..cell.connections.into()).map(client).collect())
+}
+
+/// Runs clients that tell how long each of their pipelines took; with their processor time in
+/// seconds.
+pub(crate) fn together(
+    cell: &Cell,
+    clients: Vec<impl FnOnce() -> anyhow::Result<Vec<Duration>> + Send>,
+) -> anyhow::Result<(Outcome, f64)> {
+    let (before, began) = (cpu_seconds(&[process::id()])?, Instant::now());
     let latencies = thread::scope(|scope| {
-        let client =
-            |seed| scope.spawn(move || client(cell, port, waits, times, keys, Random(seed)));
-        let clients: Vec<_> = (0..cell.connections.into()).map(client).collect();
+        let clients: Vec<_> = clients.into_iter().map(|client| scope.spawn(client)).collect();
         let mut latencies = Vec::new();
         for client in clients {
             latencies.extend(client.join().map_err(|_| anyhow!("a client panicked"))??);
@@ -33,18 +40,15 @@ pub(crate) fn benchmark(
         anyhow::Ok(latencies)
     });
     let (mut latencies, seconds) = (latencies?, began.elapsed().as_secs_f64());
+    let used = cpu_seconds(&[process::id()])? - before;
+    let per_second = latencies.len() as f64 * f64::from(cell.pipeline) / seconds;
     let mut milliseconds = |share| percentile(&mut latencies, share).as_secs_f64() * 1e3;
-    Ok(Outcome {
-        per_second: (times * cell.at_once()) as f64 / seconds,
-        p50_ms: milliseconds(0.5),
-        p99_ms: milliseconds(0.99),
-    })
+    Ok((Outcome { per_second, p50_ms: milliseconds(0.5), p99_ms: milliseconds(0.99) }, used))
 }
 
 fn client(
     cell: &Cell,
     port: u16,
-    waits: bool,
     times: u64,
     keys: u64,
     mut random: Random,
@@ -55,15 +59,14 @@ fn client(
             .map(|_| random.next() % keys)
             .map(|number| (key(number), value(number, cell.value_bytes)))
             .collect();
-        let exchanges: Vec<_> =
-            chosen.iter().map(|(key, value)| exchange(cell.kind, waits, key, value)).collect();
+        let exchanges: Vec<_> = chosen.iter().map(|(key, value)| exchange(key, value)).collect();
         let commands: Vec<u8> = exchanges.iter().flat_map(|(sent, _)| sent).copied().collect();
         let began = Instant::now();
         connection.send(&commands)?;
         for ((key, _), (_, expected)) in chosen.iter().zip(&exchanges) {
             for expected in expected {
                 let reply = connection.reply()?;
-                let is_it = matches!(&reply, Ok(Some(reply)) if expected.contains(reply));
+                let is_it = matches!(&reply, Ok(Some(reply)) if expected == reply);
                 ensure!(is_it, "{key} was answered {reply:?}");
             }
         }
@@ -72,21 +75,12 @@ fn client(
     Ok(latencies)
 }
 
-/// What is sent for a key, and what each answer may be.
-fn exchange(kind: Kind, waits: bool, key: &str, value: &[u8]) -> (Vec<u8>, Vec<Vec<Vec<u8>>>) {
-    let text = |texts: &[&[u8]]| texts.iter().map(|text| text.to_vec()).collect::<Vec<_>>();
-    if kind == Kind::SafeSet {
-        let set = command(&[b"SET", key.as_bytes(), value]);
-        if waits {
-            let wait = command(&[b"WAIT", b"1", b"0"]);
-            return ([set, wait].concat(), vec![text(&[b"OK"]), text(&[b"1", b"2"])]);
-        }
-        return (set, vec![text(&[b"OK"])]);
-    }
+/// What is sent for a key, and the answers.
+fn exchange(key: &str, value: &[u8]) -> (Vec<u8>, [Vec<u8>; 6]) {
     let copy = format!("{{{key}}}:copy");
     let set = command(&[b"SET", copy.as_bytes(), value]);
     let get = command(&[b"GET", key.as_bytes()]);
     let sent = [command(&[b"MULTI"]), set, get, command(&[b"EXEC"])].concat();
     let answers = [&b"OK"[..], b"QUEUED", b"QUEUED", b"2", b"OK", value];
-    (sent, answers.into_iter().map(|answer| text(&[answer])).collect())
+    (sent, answers.map(<[u8]>::to_vec))
 }

@@ -11,12 +11,14 @@ pub(crate) struct Memory {
 impl Memory {
     /// `None` for a process that has ended.
     pub(crate) fn parse(status: &str) -> Option<Self> {
-        let mib = |name: &str| {
-            let line = status.lines().find_map(|line| line.strip_prefix(name))?;
-            Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1_024.0)
-        };
-        Some(Self { now_mib: mib("VmRSS:")?, most_mib: mib("VmHWM:")? })
+        Some(Self { now_mib: mib(status, "VmRSS:")?, most_mib: mib(status, "VmHWM:")? })
     }
+}
+
+/// The size in the line that begins with that name.
+pub(super) fn mib(text: &str, name: &str) -> Option<f64> {
+    let line = text.lines().find_map(|line| line.strip_prefix(name))?;
+    Some(line.trim().strip_suffix(" kB")?.parse::<f64>().ok()? / 1_024.0)
 }
 
 #[cfg(test)]

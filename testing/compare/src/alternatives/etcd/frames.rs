@@ -1,0 +1,109 @@
+//! Pure. As much of HTTP/2, gRPC and Protocol Buffers as etcd's Put needs. Unlike with a library,
+//! requests can be made before the clock starts, as those of the other sides are.
+
+/// What may be sent at once without minding the size of frames and flow control.
+pub(crate) const MAX_BYTES: usize = 16_384;
+
+const DATA: u8 = 0;
+const HEADERS: u8 = 1;
+const RST_STREAM: u8 = 3;
+const SETTINGS: u8 = 4;
+const PING: u8 = 6;
+const GOAWAY: u8 = 7;
+const WINDOW_UPDATE: u8 = 8;
+
+const ACK: u8 = 1;
+const END_STREAM: u8 = 1;
+const END_HEADERS: u8 = 4;
+
+/// In HPACK: POST, http, and four fields for the server to remember.
+const FIRST_HEADERS: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x41\x09localhost\
+    \x5f\x10application/grpc\x40\x02te\x08trailers";
+/// The same by their numbers.
+const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
+
+/// What a frame of the server is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Head {
+    Answer,
+    /// Of a call.
+    End,
+    Settings,
+    Ping,
+    Reset,
+    Other,
+}
+
+impl Head {
+    /// With the number of bytes that follow.
+    pub(super) const fn parse([high, middle, low, kind, flags, ..]: [u8; 9]) -> (Self, usize) {
+        let head = match kind {
+            DATA => Self::Answer,
+            HEADERS if flags & END_STREAM != 0 => Self::End,
+            SETTINGS if flags & ACK == 0 => Self::Settings,
+            PING if flags & ACK == 0 => Self::Ping,
+            RST_STREAM | GOAWAY => Self::Reset,
+            _ => Self::Other,
+        };
+        (head, u32::from_be_bytes([0, high, middle, low]) as usize)
+    }
+}
+
+/// Begins a connection, with room for all answers that will come.
+pub(super) fn greeting() -> Vec<u8> {
+    let room = frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes());
+    [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[]), room].concat()
+}
+
+pub(super) fn settings_taken() -> Vec<u8> {
+    frame(SETTINGS, ACK, 0, &[])
+}
+
+pub(super) fn pong(ping: &[u8]) -> Vec<u8> {
+    frame(PING, ACK, 0, ping)
+}
+
+/// The call of that number on its connection, from 0 on.
+pub(crate) fn put(call: u32, key: &[u8], value: &[u8]) -> Vec<u8> {
+    let (stream, request) = (2 * call + 1, [field(1, key), field(2, value)].concat());
+    let message = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
+    let headers = if call == 0 { FIRST_HEADERS } else { LATER_HEADERS };
+    let headers = frame(HEADERS, END_HEADERS, stream, headers);
+    [headers, frame(DATA, END_STREAM, stream, &message)].concat()
+}
+
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let [_, length @ ..] = (payload.len() as u32).to_be_bytes();
+    [&length[..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+fn field(number: u8, bytes: &[u8]) -> Vec<u8> {
+    let (mut field, mut length) = (vec![number << 3 | 2], bytes.len());
+    while length >= 0x80 {
+        field.push(length as u8 | 0x80);
+        length >>= 7;
+    }
+    field.push(length as u8);
+    field.extend_from_slice(bytes);
+    field
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_put_is_two_frames_on_a_stream_of_its_own() {
+        let data = b"\0\0\x0b\0\x01\0\0\0\x03\0\0\0\0\x06\x0a\x01k\x12\x01v";
+        let expected = [b"\0\0\x06\x01\x04\0\0\0\x03", LATER_HEADERS, data].concat();
+        assert_eq!(put(1, b"k", b"v"), expected);
+        assert!(field(2, &[7; 300]).starts_with(&[0x12, 0xac, 0x02, 7]));
+    }
+
+    #[test]
+    fn only_trailers_end_a_call() {
+        let head = |flags| Head::parse([0, 1, 2, HEADERS, flags, 0, 0, 0, 1]);
+        assert_eq!(head(END_HEADERS), (Head::Other, 258));
+        assert_eq!(head(END_HEADERS | END_STREAM), (Head::End, 258));
+    }
+}

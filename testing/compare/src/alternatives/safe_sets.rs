@@ -1,0 +1,122 @@
+//! Shell. Writes that are answered when a second copy has them, as each side is asked for that.
+//! Requests are made before the clock starts, so the client costs all sides little, and the same.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+
+use super::cell::Cell;
+use super::etcd::{self, frames};
+use super::measuring::{Protocol, Side};
+use super::redis_benchmark::Outcome;
+use super::transactions::together;
+use crate::redis_client::Connection;
+use crate::redis_client::protocol::{Owners, Random, command, key, value};
+
+/// Keys and values that a client sends at once.
+type Batch = Vec<(String, Vec<u8>)>;
+/// Sends all its batches, and tells how long each took.
+type Client = Box<dyn FnOnce() -> anyhow::Result<Vec<Duration>> + Send>;
+
+pub(crate) fn benchmark(
+    cell: &Cell,
+    side: &Side,
+    requests: u64,
+    keys: u64,
+) -> anyhow::Result<(Outcome, f64)> {
+    let mut random = Random(requests);
+    let mut pair = || {
+        let number = random.next() % keys;
+        (key(number), value(number, cell.value_bytes))
+    };
+    let mut batch = || (0..cell.pipeline).map(|_| pair()).collect::<Batch>();
+    let of_client = |_| (0..requests / cell.at_once()).map(|_| batch()).collect::<Vec<_>>();
+    let all = (0..cell.connections).map(of_client);
+    let clients: anyhow::Result<Vec<Client>> = match &side.protocol {
+        Protocol::Plain => {
+            let owners = Owners::of(&[side.port]);
+            all.map(|batches| of_redis(&owners, &[side.port], false, batches)).collect()
+        }
+        Protocol::Wait { masters } => {
+            let owners = Owners::of(masters);
+            all.map(|batches| of_redis(&owners, masters, true, batches)).collect()
+        }
+        Protocol::Etcd { members } => {
+            let leader = etcd::leader(members)?;
+            all.map(|batches| of_etcd(leader, cell.pipeline, batches)).collect()
+        }
+    };
+    together(cell, clients?)
+}
+
+/// If it `waits`, each master gets one WAIT behind its part of a batch.
+fn of_redis(
+    owners: &Owners,
+    ports: &[u16],
+    waits: bool,
+    batches: Vec<Batch>,
+) -> anyhow::Result<Client> {
+    let connections = ports.iter().map(|port| Ok((*port, Connection::open(*port)?)));
+    let mut connections: BTreeMap<u16, Connection> = connections.collect::<anyhow::Result<_>>()?;
+    let split = |batch: Batch| {
+        let mut parts = BTreeMap::<u16, (Vec<u8>, usize)>::new();
+        for (key, value) in batch {
+            let (commands, sets) = parts.entry(owners.port(&key)).or_default();
+            commands.extend(command(&[b"SET", key.as_bytes(), &value]));
+            *sets += 1;
+        }
+        for (commands, _) in parts.values_mut().filter(|_| waits) {
+            commands.extend(command(&[b"WAIT", b"1", b"0"]));
+        }
+        Vec::from_iter(parts)
+    };
+    Ok(timed(batches.into_iter().map(split).collect(), move |parts| {
+        for (port, (commands, _)) in parts {
+            connections.get_mut(port).context("no such master")?.send(commands)?;
+        }
+        for (port, (_, sets)) in parts {
+            let connection = connections.get_mut(port).context("no such master")?;
+            for _ in 0..*sets {
+                expect(connection, &[b"OK"])?;
+            }
+            if waits {
+                expect(connection, &[b"1", b"2"])?;
+            }
+        }
+        Ok(())
+    }))
+}
+
+fn expect(connection: &mut Connection, one_of: &[&[u8]]) -> anyhow::Result<()> {
+    let reply = connection.reply()?;
+    let is_it = matches!(&reply, Ok(Some(reply)) if one_of.contains(&reply.as_slice()));
+    ensure!(is_it, "a write was answered {reply:?}");
+    Ok(())
+}
+
+fn of_etcd(port: u16, pipeline: u32, batches: Vec<Batch>) -> anyhow::Result<Client> {
+    let (mut client, mut calls) = (etcd::Client::open(port)?, 0..);
+    let encode = |batch: Batch| {
+        let puts = batch.iter().zip(&mut calls);
+        let puts = puts.map(|((key, value), call)| frames::put(call, key.as_bytes(), value));
+        let (puts, max) = (puts.collect::<Vec<_>>().concat(), frames::MAX_BYTES);
+        ensure!(puts.len() <= max, "etcd is sent at most {max} bytes at once; take a smaller cell");
+        Ok(puts)
+    };
+    let batches = batches.into_iter().map(encode).collect::<anyhow::Result<Vec<_>>>()?;
+    Ok(timed(batches, move |puts| client.call(puts, pipeline)))
+}
+
+fn timed<T: Send + 'static>(
+    batches: Vec<T>,
+    mut exchange: impl FnMut(&T) -> anyhow::Result<()> + Send + 'static,
+) -> Client {
+    Box::new(move || {
+        let time = |batch| {
+            let began = Instant::now();
+            exchange(batch).map(|()| began.elapsed())
+        };
+        batches.iter().map(time).collect()
+    })
+}
