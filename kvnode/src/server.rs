@@ -64,7 +64,9 @@ impl DataServer {
 
     fn run(self) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        runtime.block_on(LocalSet::new().run_until(self.serve()))
+        // As a task: what a `LocalSet` runs by itself is polled whenever any of its tasks is.
+        let task = async { tokio::task::spawn_local(self.serve()).await? };
+        runtime.block_on(LocalSet::new().run_until(task))
     }
 
     /// Serves until it is drained and nobody can send requests any more. Then every write is handed

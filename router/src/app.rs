@@ -55,7 +55,13 @@ impl Router {
     /// # Errors
     /// Where a port cannot be had or the coordinator's URL is not one.
     pub fn start(config: Config) -> anyhow::Result<Self> {
-        Self::start_with(config, |number, data| spawn(format!("data-{number}"), || data.serve()))
+        // Beside the way over a network, waking up is not worth a processor.
+        let stays_awake = config.resp_address.ip().is_loopback()
+            && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
+        Self::start_with(config, |number, data| {
+            let data = DataThread { stays_awake, ..data };
+            spawn(format!("data-{number}"), || data.serve())
+        })
     }
 
     fn start_with(
@@ -130,7 +136,15 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
         let thread = Thread::new(number, config, metrics, clock, scripts);
         let (tables, drain) = (published.clone(), token.clone());
         let new_scripts = new_scripts.take();
-        data.push(DataThread { thread, listener, tables, requests, new_scripts, drain });
+        data.push(DataThread {
+            thread,
+            listener,
+            tables,
+            requests,
+            new_scripts,
+            drain,
+            stays_awake: false,
+        });
     }
     let readiness = Readiness::new(leaving);
     let api = Api::new(senders, administration, metrics, published, readiness, &config);
@@ -238,14 +252,16 @@ pub fn run_beside_others(
 /// Does some work on a thread of its own.
 fn spawn<W>(name: String, work: impl FnOnce() -> W + Send + 'static) -> anyhow::Result<Part>
 where
-    W: Future<Output = anyhow::Result<()>>,
+    W: Future<Output = anyhow::Result<()>> + 'static,
 {
     let (sender, ended) = oneshot::channel();
     let shown = name.clone();
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.context("start a runtime");
-        let result = runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, work()));
+        // As a task: what a `LocalSet` runs by itself is polled whenever any of its tasks is.
+        let task = async { tokio::task::spawn_local(work()).await? };
+        let result = runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, task));
         if let Err(error) = &result {
             tracing::error!(thread = shown, "{error:#}");
         }

@@ -83,10 +83,14 @@ fn poll(
     if !client.waker.borrow().will_wake(cx.waker()) {
         *client.waker.borrow_mut() = cx.waker().clone();
     }
+    let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
         let now = shard.thread.now();
         Client::pump(client, shard, now);
         let core = &mut *client.core.borrow_mut();
+        if std::mem::take(&mut has_read) {
+            shard.thread.awake.heard(core.session.id(), core.in_flight, now);
+        }
         let was_full = core.is_full();
         if !core.awaits_exec && core.flush(cx).is_err() || core.dead {
             return Poll::Ready(true);
@@ -100,7 +104,10 @@ fn poll(
         }
         if core.may_read() {
             match core.poll_read(room, cx) {
-                Poll::Ready(Ok(())) => continue,
+                Poll::Ready(Ok(())) => {
+                    has_read = true;
+                    continue;
+                }
                 Poll::Ready(Err(_)) => return Poll::Ready(true),
                 Poll::Pending if core.draining && core.is_idle() => {
                     core.ending = has_looked;

@@ -37,18 +37,24 @@ pub(crate) struct DataThread {
     /// New scripts for the cluster to keep, on one of the threads.
     pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
     pub(crate) drain: DrainToken,
+    /// See [`crate::awake`]. Only for a thread of its own, in real time.
+    pub(crate) stays_awake: bool,
 }
 
 impl DataThread {
     /// Runs until it is told to end and its clients are served. Must be inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
-        let Self { thread, listener, tables, requests, new_scripts, drain } = self;
+        let Self { thread, listener, tables, requests, new_scripts, drain, stays_awake } = self;
         let shard = Shard::new(thread);
         let listener = TcpListener::from_std(listener).context("use the listener")?;
         let following = spawn_local(follow_tables(tables, Rc::clone(&shard)));
         let keeping =
             new_scripts.map(|new| spawn_local(script_keeper::keep_all(new, Rc::clone(&shard))));
         spawn_local(tick(Rc::clone(&shard)));
+        if stays_awake {
+            let thread = Rc::clone(&shard.thread);
+            spawn_local(async move { thread.awake.keep(|| thread.now()).await });
+        }
         let requests = spawn_local(take_requests(requests, Rc::clone(&shard)));
         let mut refusals = Refusals::default();
         tokio::select! {

@@ -2,6 +2,7 @@
 //! server that owns its key, and keeps no state but what it was told.
 
 mod app;
+mod awake;
 mod client;
 mod client_task;
 mod config;

@@ -13,6 +13,7 @@ use shell::clock::Clock;
 use tokio::time::Instant;
 
 use crate::Config;
+use crate::awake::Awake;
 use crate::metrics::{Counters, Metrics};
 use crate::scripts::SharedScripts;
 use crate::stall_clock::StallClock;
@@ -32,6 +33,7 @@ pub(crate) struct Thread {
     pub(crate) clock: Arc<dyn Clock>,
     /// Those of all threads: a client may load a script over one and run it over another.
     pub(crate) scripts: SharedScripts,
+    pub(crate) awake: Awake,
     stall_clock: StallClock,
     generation: Cell<u64>,
     hash_tags: Cell<HashTags>,
@@ -56,6 +58,7 @@ impl Thread {
             metrics,
             clock,
             scripts,
+            awake: Awake::default(),
             stall_clock: StallClock::start(),
             generation: Cell::new(0),
             hash_tags: Cell::new(HashTags::On),
