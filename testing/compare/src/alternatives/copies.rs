@@ -10,8 +10,9 @@ use anyhow::Context;
 use clap::Args;
 
 use super::cell::{Cell, Durability, ETCD, Kind, ONE_COPY, REDIS, SHARDED_REDIS};
-use super::measuring::{Measuring, Protocol, Side};
+use super::measuring::{Measuring, Side};
 use super::programs::{Server, pids, redis_servers};
+use super::safe_sets::Protocol;
 use super::{Findings, Setup, TOLD_WITHIN, etcd};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{command, output_of, proportional_mib, wait_until};

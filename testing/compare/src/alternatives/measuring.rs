@@ -10,6 +10,7 @@ use clap::Args;
 use super::cell::{Cell, Durability, Kind, NUTCRACKER};
 use super::redis_benchmark::{Outcome, arguments, parse, requests_for};
 use super::results::{Row, Sample};
+use super::safe_sets::Protocol;
 use super::{Findings, Setup, safe_sets, transactions};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, command, cpu_seconds, cpu_seconds_of_ended, output_of};
@@ -59,17 +60,6 @@ pub(crate) struct Side {
     pub(crate) servers: Vec<u32>,
     /// Where its scripts have to be loaded.
     pub(crate) script_ports: Vec<u16>,
-}
-
-/// How a side is written to.
-#[derive(Clone)]
-pub(crate) enum Protocol {
-    /// SET.
-    Plain,
-    /// SET and WAIT, to that one of these ports which has the key.
-    Wait { masters: Vec<u16> },
-    /// Put, to that one of these ports which leads.
-    Etcd { members: Vec<u16> },
 }
 
 impl Side {
@@ -230,7 +220,9 @@ fn benchmark(
 ) -> anyhow::Result<(Outcome, f64)> {
     match cell.kind {
         Kind::Multi => return transactions::benchmark(cell, side.port, requests, setup.keys),
-        Kind::SafeSet => return safe_sets::benchmark(cell, side, requests, setup.keys),
+        Kind::SafeSet => {
+            return safe_sets::benchmark(cell, side.port, &side.protocol, requests, setup.keys);
+        }
         _ => {}
     }
     let _beside = if cell.kind == Kind::GetBesideSet {

@@ -7,8 +7,9 @@ use anyhow::Context;
 use clap::Args;
 
 use super::cell::{BEFORE, DIRECT, Durability, NUTCRACKER};
-use super::measuring::{Measuring, Protocol, Side};
+use super::measuring::{Measuring, Side};
 use super::programs::{nutcracker, pids, redis_servers};
+use super::safe_sets::Protocol;
 use super::{Findings, Setup};
 
 const SERVERS: usize = 5;

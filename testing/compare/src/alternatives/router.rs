@@ -17,9 +17,10 @@ use anyhow::Context;
 use clap::Args;
 
 use super::cell::{DIRECT, Durability, NUTCRACKER};
-use super::measuring::{Measuring, Protocol, Side};
+use super::measuring::{Measuring, Side};
 use super::programs::{Server, nutcracker, pids, ready, redis_servers};
 use super::ring_of_redis::{FLAGS, claims, membership};
+use super::safe_sets::Protocol;
 use super::{Findings, Setup};
 use crate::processes::{Process, free_ports};
 use crate::redis_client::Connection;

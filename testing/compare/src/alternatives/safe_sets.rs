@@ -8,7 +8,6 @@ use anyhow::{Context, ensure};
 
 use super::cell::Cell;
 use super::etcd::{self, frames};
-use super::measuring::{Protocol, Side};
 use super::redis_benchmark::Outcome;
 use super::transactions::together;
 use crate::redis_client::Connection;
@@ -19,9 +18,21 @@ type Batch = Vec<(String, Vec<u8>)>;
 /// Sends all its batches, and tells how long each took.
 type Client = Box<dyn FnOnce() -> anyhow::Result<Vec<Duration>> + Send>;
 
+/// How a side is written to.
+#[derive(Clone)]
+pub(crate) enum Protocol {
+    /// SET.
+    Plain,
+    /// SET and WAIT, to that one of these ports which has the key.
+    Wait { masters: Vec<u16> },
+    /// Put, to that one of these ports which leads.
+    Etcd { members: Vec<u16> },
+}
+
 pub(crate) fn benchmark(
     cell: &Cell,
-    side: &Side,
+    port: u16,
+    protocol: &Protocol,
     requests: u64,
     keys: u64,
 ) -> anyhow::Result<(Outcome, f64)> {
@@ -33,10 +44,10 @@ pub(crate) fn benchmark(
     let mut batch = || (0..cell.pipeline).map(|_| pair()).collect::<Batch>();
     let of_client = |_| (0..requests / cell.at_once()).map(|_| batch()).collect::<Vec<_>>();
     let all = (0..cell.connections).map(of_client);
-    let clients: anyhow::Result<Vec<Client>> = match &side.protocol {
+    let clients: anyhow::Result<Vec<Client>> = match protocol {
         Protocol::Plain => {
-            let owners = Owners::of(&[side.port]);
-            all.map(|batches| of_redis(&owners, &[side.port], false, batches)).collect()
+            let owners = Owners::of(&[port]);
+            all.map(|batches| of_redis(&owners, &[port], false, batches)).collect()
         }
         Protocol::Wait { masters } => {
             let owners = Owners::of(masters);
