@@ -34,6 +34,16 @@ pub(crate) struct CopiesOfEach {
     pub(crate) copies: u16,
 }
 
+/// `POST /accept-lost-copies`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct GoOnWith {
+    /// The server.
+    pub(crate) name: String,
+    /// That of its last copy.
+    pub(crate) host: String,
+}
+
 /// What a router adds to its coordinator's status.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub(crate) struct RouterStatus {

@@ -40,25 +40,17 @@ Over HTTP:
 pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
     block_on(async {
         let client = ClusterClient::of(&args.cluster)?;
-        let (copies, console) = (args.copies, Console::new());
+        let copies = args.copies;
         let Accepted {} = client.post("/copies", &CopiesOfEach { copies }).await?;
         if args.no_wait {
             return Ok(());
         }
-        let mut told = 0;
         let is_done = |status: &Status| {
-            let is_done = |wanted: usize, complete| wanted == complete;
-            let servers = status.servers.iter();
-            let n_done = servers
-                .filter(|it| it.copies.as_ref().is_none_or(|it| is_done(it.wanted, it.complete)))
-                .count();
-            if n_done > told && n_done < status.servers.len() {
-                console.say(&format!("{n_done} of {} servers are done", status.servers.len()));
-            }
-            told = told.max(n_done);
-            n_done == status.servers.len()
+            let mut servers = status.servers.iter();
+            servers.all(|it| it.copies.as_ref().map_or(1, |it| it.wanted) == usize::from(copies))
         };
-        follow(&client, is_done, |_| None).await?;
+        follow(&client, is_done, |_| Some("something else has changed the copies too".to_owned()))
+            .await?;
         Console::print(&format!("copies of each server: {copies}\n"));
         Ok(())
     })

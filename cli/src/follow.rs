@@ -8,6 +8,7 @@ use shell::clock::{Clock, SystemClock};
 use crate::bars::{Console, ProgressView};
 use crate::cluster_api::{self, WholeStatus};
 use crate::cluster_client::ClusterClient;
+use crate::copy_news::CopyNews;
 use crate::failure::Failure;
 use crate::figures;
 use crate::reasons::{self, Reasons};
@@ -29,7 +30,7 @@ pub(crate) async fn follow(
     other: impl Fn(&Status) -> Option<String>,
 ) -> Result<(), Failure> {
     let mut view = ProgressView::new(Console::new());
-    let mut reasons = Reasons::default();
+    let (mut reasons, mut copies) = (Reasons::default(), CopyNews::default());
     let clock = SystemClock::new();
     let (mut resting_since, mut last_answer) = (None, clock.monotonic());
     loop {
@@ -46,8 +47,10 @@ pub(crate) async fn follow(
         };
         last_answer = now;
         view.show(&status);
+        copies.observe(&status).iter().for_each(|news| view.say(news));
         let (is_done, is_settled) = (is_done(&status), cluster_api::is_settled(&status));
-        if !is_settled {
+        let mut copies = status.servers.iter().filter_map(|server| server.copies.as_ref());
+        if !is_settled || copies.any(|copies| !copies.settled) {
             resting_since = None;
         } else if is_done {
             if let Some(text) = router.and_then(|one| figures::write_pause(&one.write_pause)) {

@@ -1,12 +1,10 @@
 //! Shell. `ringkv local`: a whole cluster on one machine, in one process or in several.
 
 mod cluster_file;
-mod copies;
 mod data_dir;
 mod fleet;
 mod http;
 mod keeper;
-mod leaders;
 mod log_file;
 mod part;
 mod ports;
@@ -28,8 +26,9 @@ use ring::Placement;
 use shell::open_files::{self, Purpose};
 use shell::rng::{OsRng, Rng};
 
-use self::cluster_file::ServerEntry;
+use self::cluster_file::{ServerEntry, check_hosts};
 use self::data_dir::DataDir;
+use self::fleet::CopyOptions;
 use self::keeper::Place;
 use self::part::Processors;
 use self::ports::PublicPort;
@@ -81,6 +80,14 @@ pub(crate) struct LocalArgs {
     /// before]
     #[arg(long, value_name = "N", value_parser = copies)]
     copies: Option<u16>,
+    /// Time that a copy may be missing before another host gets one
+    #[arg(long, value_name = "SECONDS", default_value_t = 600)]
+    #[arg(value_parser = clap::value_parser!(u32).range(3..))]
+    replace_after: u32,
+    /// Ask the other copies before each command, for machines whose clocks stop while they are
+    /// paused
+    #[arg(long)]
+    no_leases: bool,
     /// Make a new cluster without hash tags, as the first release did. For tests of such clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
@@ -148,6 +155,14 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     for note in notes {
         console.say(&format!("note: {note}"));
     }
+    check_hosts(cluster.wanted.len(), cluster.copies).map_err(|why| {
+        let remedy = if new {
+            "give --nodes 3"
+        } else {
+            "start without --copies, and run `ringkv scale 3` first"
+        };
+        Failure::usage(format!("{why}; {remedy}"))
+    })?;
     let (resp, http) = (cluster.resp_port, cluster.http_port);
     if resp == http {
         return Err(Failure::usage("--resp-port and --http-port must differ"));
@@ -171,7 +186,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     data.store(&cluster).map_err(Failure::storage)?;
 
     scheduling::take_turns();
-    let place = match args.apart {
+    let place = match args.apart || cluster.copies > 1 {
         true => Place::Apart,
         false => Place::Together(Processors::new(scheduling::router_threads())),
     };
@@ -182,6 +197,10 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         clients_max: open_files::at_most(MAX_CLIENTS, Purpose::Clients),
         place,
         hash_tags: !args.without_hash_tags,
+        copies: CopyOptions {
+            replace_after: Duration::from_secs(args.replace_after.into()),
+            no_leases: args.no_leases,
+        },
         console,
     };
     block_on(supervisor::run(data, cluster, surroundings))

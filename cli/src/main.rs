@@ -2,11 +2,13 @@
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
+mod accept_loss;
 mod bars;
 mod bench;
 mod cluster_api;
 mod cluster_client;
 mod copies;
+mod copy_news;
 #[cfg(feature = "kubernetes")]
 mod crd;
 mod failure;
@@ -74,6 +76,7 @@ enum Command {
     Status(status::StatusArgs),
     Scale(scale::ScaleArgs),
     Copies(copies::CopiesArgs),
+    AcceptLoss(accept_loss::AcceptLossArgs),
     Plan(plan::PlanArgs),
     HashTags(hash_tags::HashTagsArgs),
     Bench(Box<bench::BenchArgs>),
@@ -111,6 +114,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Status(args) => status::run(&args),
         Command::Scale(args) => scale::run(&args),
         Command::Copies(args) => copies::run(&args),
+        Command::AcceptLoss(args) => accept_loss::run(&args),
         Command::Plan(args) => plan::run(&args),
         Command::HashTags(args) => hash_tags::run(&args),
         Command::Bench(args) => bench::run(&args),

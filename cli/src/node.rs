@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::Args;
 use handoff::ClusterId;
-use kvnode::store::StoreConfig;
+use kvnode::store::{Seat, StoreConfig};
 use kvnode::{
     Access, Addresses, Config, CopiesConfig, HandoffLimits, Listeners, Rests, RingSource, RunError,
 };
@@ -40,14 +40,17 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6402")]
     peer: SocketAddr,
     /// Address for the other copies of this server, where it has several
-    #[arg(long, value_name = "IP:PORT", requires = "copies")]
+    #[arg(long, value_name = "IP:PORT", requires_all = ["host", "group"])]
     copy: Option<SocketAddr>,
-    /// Addresses of all copies of this server, this one included
-    #[arg(long, value_name = "HOST:PORT", value_delimiter = ',', requires = "copy")]
-    copies: Vec<String>,
-    /// No other copy has any data: this one may begin without
-    #[arg(long, requires = "copy", hide = true)]
-    first_copy: bool,
+    /// Name of the host of this copy
+    #[arg(long, value_name = "NAME", requires = "copy")]
+    host: Option<String>,
+    /// Number that all copies of this server have in their directories
+    #[arg(long, value_name = "ID", requires = "copy")]
+    group: Option<u64>,
+    /// Ask the other copies before each command
+    #[arg(long, requires = "copy")]
+    no_leases: bool,
     /// Source of the ring document
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
@@ -140,8 +143,8 @@ fn config(args: NodeArgs) -> Config {
     };
     let copies = args.copy.map(|address| CopiesConfig {
         address,
-        all: args.copies,
-        is_first: args.first_copy,
+        seat: Seat { group: args.group.unwrap_or_default(), host: args.host.unwrap_or_default() },
+        uses_leases: !args.no_leases,
     });
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
     Config {

@@ -6,6 +6,7 @@ use rebalance::Status;
 use crate::bars::Console;
 use crate::cluster_api;
 use crate::cluster_client::{ClusterClient, block_on};
+use crate::copy_news;
 use crate::failure::Failure;
 use crate::figures;
 use crate::options::ClusterOptions;
@@ -41,7 +42,7 @@ fn text(status: &Status, url: &str) -> String {
     let mut header = vec!["server", "address", "role", "ready", "keys", "bytes", "arc share"];
     let has_copies = status.servers.iter().any(|server| server.copies.is_some());
     if has_copies {
-        header.extend(["copies", "leader"]);
+        header.extend(["copies", "leader", "hosts"]);
     }
     let rows: Vec<Vec<String>> = status
         .servers
@@ -51,6 +52,7 @@ fn text(status: &Status, url: &str) -> String {
                 [
                     format!("{}/{}", it.complete, it.wanted),
                     it.leader.clone().unwrap_or_else(|| "-".into()),
+                    it.hosts.keys().cloned().collect::<Vec<_>>().join(","),
                 ]
             });
             let mut row = vec![
@@ -83,8 +85,11 @@ fn text(status: &Status, url: &str) -> String {
             text.push_str(&format!("  {}  {}\n", pair.title, pair.text()));
         }
     }
-    for server in status.servers.iter().filter(|server| server.ready) {
-        if let Some(error) = &server.error {
+    for server in &status.servers {
+        if let Some(copies) = server.copies.as_ref().filter(|copies| !copies.settled) {
+            text.push_str(&format!("{}: {}\n", server.name, copy_news::text(copies)));
+        }
+        if let Some(error) = server.error.as_ref().filter(|_| server.ready) {
             text.push_str(&format!("{}: {error}\n", server.name));
         }
     }

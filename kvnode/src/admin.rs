@@ -29,7 +29,7 @@ use crate::ownership::{ChangeError, Message, Ownership};
 use crate::store::{HybridClock, Store};
 use crate::store_work;
 use answer::{Body, Refused};
-pub(crate) use copy::{CopyApi, CopyMetrics, serve as serve_copy};
+pub(crate) use copy::{CopyApi, serve_follower};
 
 /// The longest body of a request, save for a change.
 const MAX_BODY_BYTES: usize = 2 << 20;

@@ -158,6 +158,7 @@ pub(crate) fn assemble(
         config: config.clone(),
         metrics: Arc::clone(&metrics),
         drain: token,
+        on_drained: Box::new(|| ()),
     };
     let control =
         ControlParts { config: config.clone(), http, peer, requests, registry, clients: metrics };

@@ -8,7 +8,7 @@ use handoff::ClusterId;
 
 use crate::Access;
 use crate::ownership::RingSource;
-use crate::store::{Durability, MAX_KEY_BYTES, StoreConfig};
+use crate::store::{Durability, MAX_KEY_BYTES, Seat, StoreConfig};
 use crate::transfer::{HandoffLimits, Rests};
 
 /// Bytes in a mebibyte.
@@ -119,15 +119,16 @@ impl Config {
     }
 }
 
-/// Where the copies of a server are.
+/// What one of several copies of a server is told at its start. Where the others are it learns over
+/// HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopiesConfig {
-    /// Where this one listens for the others.
+    /// Where it listens for the others.
     pub address: SocketAddr,
-    /// Where all of them are reached, `host:port`, this one included.
-    pub all: Vec<String>,
-    /// Whether there is no other copy that has anything. Then this one may begin with nothing.
-    pub is_first: bool,
+    /// Which copy it is.
+    pub seat: Seat,
+    /// Without them a majority is asked before commands run, and no clock is trusted.
+    pub uses_leases: bool,
 }
 
 /// Where a node listens, and where it reads the ring.

@@ -27,7 +27,7 @@ use crate::ownership::{
     self, Environment, Message, Ownership, RingReader, VolumeError, VolumeLock, open_decisions,
 };
 use crate::run_error::RunError;
-use crate::store::{HybridClock, OpenError, Store, is_copy_with_data};
+use crate::store::{Holds, HybridClock, OpenError, Store, holds};
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
 /// Where the store is in a data directory.
@@ -73,7 +73,7 @@ pub(crate) fn lock(config: &Config) -> Result<Arc<VolumeLock>, RunError> {
 pub(crate) fn open(config: &Config) -> Result<Opened, RunError> {
     let lock = lock(config)?;
     let dir = config.data_dir.join(STORE_DIR);
-    if is_copy_with_data(&dir) {
+    if let Holds::Copy(_) = holds(&dir)? {
         alone::end_group(&dir, config.store, false)?;
     }
     let open_store = |dir: &Path| Store::open(dir, config.store);

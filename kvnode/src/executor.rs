@@ -102,8 +102,8 @@ pub(crate) enum Hold {
     Capture(Arc<CaptureQueue>),
     /// Batches to be committed.
     Backlog,
-    /// The other copies to confirm that this one acts as the server.
-    Lease(Arc<Lease>),
+    /// The other copies to confirm that this one acts as the server, after that time.
+    Lease(Arc<Lease>, Duration),
 }
 
 impl Hold {
@@ -115,7 +115,7 @@ impl Hold {
             Self::Backlog => {
                 "TRYAGAIN the disk does not keep up; the command was not applied".into()
             }
-            Self::Lease(_) => {
+            Self::Lease(..) => {
                 "TRYAGAIN the other copies do not answer; the command was not applied".into()
             }
         }
@@ -132,7 +132,7 @@ enum Blocked {
     /// Too much waits to be committed.
     Backlog,
     /// Another copy may act as this server by now.
-    Unconfirmed(Arc<Lease>),
+    Unconfirmed(Arc<Lease>, Duration),
     Failed(Failure),
 }
 
@@ -296,7 +296,7 @@ impl Executor {
         command: &Command,
         spec: &CommandSpec,
     ) -> Result<Verdict, Blocked> {
-        self.check_admission()?;
+        self.check_admission(session)?;
         let hash = self.key_hash();
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
@@ -378,7 +378,7 @@ impl Executor {
         let refusal = match blocked {
             Blocked::Failed(failure) => return answer_error(failure.into_text()),
             Blocked::Backlog => return Verdict::Hold(Hold::Backlog),
-            Blocked::Unconfirmed(lease) => return Verdict::Hold(Hold::Lease(lease)),
+            Blocked::Unconfirmed(lease, at) => return Verdict::Hold(Hold::Lease(lease, at)),
             Blocked::Captured(_, queue) if !session.is_router => {
                 return Verdict::Hold(Hold::Capture(queue));
             }

@@ -41,6 +41,8 @@ pub(crate) struct DataServer {
     pub(crate) metrics: Arc<Metrics>,
     /// When connections are to end.
     pub(crate) drain: DrainToken,
+    /// Called when they have.
+    pub(crate) on_drained: Box<dyn FnOnce() + Send>,
 }
 
 /// How a [`DataServer`] has ended; nothing where it panicked.
@@ -72,7 +74,7 @@ impl DataServer {
     /// Serves until it is drained and nobody can send requests any more. Then every write is handed
     /// to the store. Must be where local tasks can be spawned.
     pub(crate) async fn serve(self) -> io::Result<()> {
-        let Self { listener, executor, requests, config, metrics, drain } = self;
+        let Self { listener, executor, requests, config, metrics, drain, on_drained } = self;
         listener.set_nonblocking(true)?;
         let listener = StreamListener::from_std(listener)?;
         let thread = Rc::new(DataThread::new(executor, config, metrics, drain));
@@ -80,6 +82,7 @@ impl DataServer {
         let sealing = tokio::task::spawn_local(async move { sealing.seal_each_tick().await });
         let answering = tokio::task::spawn_local(answer_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
+        on_drained();
         answering.await.map_err(io::Error::other)?;
         sealing.abort();
         // It is gone then, and with it all that it had of the store.

@@ -39,14 +39,18 @@ use bytes::Bytes;
 use ring::RingRange;
 
 pub use config::{Durability, StoreConfig};
+pub use copied::Seat;
 pub use engine::{Engine, MemoryEngine};
 pub use lease::Lease;
 pub use record::{Kind, Record, RecordKey};
 
 pub(crate) use clock::{HybridClock, unix_ms_of};
-pub(crate) use copied::{CopyContent, CopyDisk, Proposal, is_copy_with_data};
+pub(crate) use copied::{
+    CopiedEngine, CopyDisk, CopyFiles, Digest, Holds, Proposal, discard_copy, holds,
+};
 pub(crate) use delete::Trimmed;
-pub(crate) use durable_file::if_there;
+pub(crate) use durable_file::{if_there, replace as replace_file};
+pub(crate) use engine::{Piece, Staging};
 pub(crate) use error::{OpenError, StoreError, fatal};
 pub(crate) use meta::Fact;
 pub(crate) use op::Op;
@@ -185,21 +189,6 @@ pub(crate) fn ends_process(dir: &Path) -> OnFailure {
         tracing::error!(store = %dir.display(), "a store has failed");
         fatal(error)
     })
-}
-
-/// Whether this directory has the store of a server with one copy. Changes nothing there: somebody
-/// else may be using it.
-pub(crate) fn is_alone_with_data(dir: &Path) -> bool {
-    format::is_finished(dir, Use::Alone)
-}
-
-/// Whether the store in this directory is that of a server with one copy, or `may_begin` as such.
-pub(crate) fn is_alone(dir: &Path, may_begin: bool) -> Result<bool, OpenError> {
-    match format::prepare(dir, Use::Alone) {
-        Ok(prepared) => Ok(prepared.holds_store() || may_begin),
-        Err(OpenError::Copied(_)) => Ok(false),
-        Err(error) => Err(error),
-    }
 }
 
 fn decode(key: &RecordKey, bytes: Bytes) -> Result<Record, StoreError> {

@@ -31,7 +31,7 @@ mod login;
 
 const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, administration at \
     /status, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
-    itself at /healthz, /readyz, /metrics";
+    /accept-lost-copies, the router itself at /healthz, /readyz, /metrics";
 const NO_METHOD: &str = "values take GET, PUT and DELETE; what changes the cluster takes POST; \
     the rest takes GET";
 

@@ -5,18 +5,19 @@ use std::process::Command;
 
 use stages::{Options, Report, release};
 
-/// Each cell: what goes wrong, whether the size changes, and how many copies servers have.
-const CELLS: [(&str, bool, &str); 10] = [
-    ("none", false, "1"),
-    ("kill", false, "1"),
-    ("pause", false, "1"),
-    ("partition,half-open", false, "1"),
-    ("none", true, "1"),
-    ("kill", true, "1"),
-    ("pause,slow", true, "1"),
-    ("partition,half-open", true, "1"),
-    ("kill,pause", false, "3"),
-    ("kill,partition,half-open", true, "3"),
+/// The arguments of each cell.
+const CELLS: [&str; 11] = [
+    "--nemesis none --no-scale",
+    "--nemesis kill --no-scale",
+    "--nemesis pause --no-scale",
+    "--nemesis partition,half-open --no-scale",
+    "--nemesis none",
+    "--nemesis kill",
+    "--nemesis pause,slow",
+    "--nemesis partition,half-open",
+    "--nemesis kill,pause,partition,half-open --copies 3 --in-memory --no-leases",
+    "--nemesis kill,pause,partition --copies 3 --in-memory --failovers 20",
+    "--nemesis stop --copies 3 --in-memory --failovers 10",
 ];
 /// How long a round of such a cell goes on at the least.
 const CELL_SECONDS: &str = "8";
@@ -36,17 +37,12 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
 
 /// The stages of a test run, on the release build that is there: each cell.
 pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
-    for (index, (nemesis, scale, copies)) in CELLS.iter().enumerate() {
+    for (index, cell) in CELLS.iter().enumerate() {
         let mut command = torture();
         let seed = (index + 1).to_string();
         command.args(["--rounds", "1", "--no-calm", "--round-seconds", CELL_SECONDS]);
-        command.args(["--seed", &seed, "--nemesis", nemesis, "--copies", copies]);
-        if !scale {
-            command.arg("--no-scale");
-        }
-        let size = if *scale { " and changes of size" } else { "" };
-        let of = if *copies == "1" { "" } else { " with three copies" };
-        report.run(&format!("torture: {nemesis}{size}{of}"), &mut command)?;
+        command.args(["--seed", &seed]).args(cell.split(' '));
+        report.run(&format!("torture {cell}"), &mut command)?;
     }
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! Pure. What `ringkv local` keeps about its cluster in DIR/cluster.json: which servers there are,
 //! where they listen, which are wanted in the ring, and the options that they run with.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
 
 use handoff::ClusterId;
@@ -53,37 +53,68 @@ pub(super) struct ServerEntry {
     /// Where it has one copy.
     pub(super) ports: Ports,
     /// Where it has several.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(super) copies: Vec<CopyPorts>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) group: Option<GroupEntry>,
     /// It has retired, and its directory is being deleted.
     #[serde(default)]
     pub(super) removing: bool,
 }
 
-impl ServerEntry {
-    /// Of all copies.
-    pub(super) fn all_ports(&self) -> Vec<u16> {
-        let copies =
-            self.copies.iter().flat_map(|copy| copy.ports.all().into_iter().chain([copy.copy]));
-        self.ports.all().into_iter().chain(copies).collect()
+/// The copies of a server.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct GroupEntry {
+    /// Random, and in the directory of each copy.
+    pub(super) id: u64,
+    /// By their hosts.
+    pub(super) copies: BTreeMap<String, CopyPorts>,
+    /// Until then it has one copy, whose directory is still to be made that of this group.
+    pub(super) is_founded: bool,
+    /// A new server gets no keys before it has all its copies.
+    pub(super) is_withheld: bool,
+}
+
+impl GroupEntry {
+    /// One that is to begin with what the server has on this host.
+    pub(super) fn new(id: u64, host: &str) -> Self {
+        let copies = [(host.to_owned(), CopyPorts::default())].into();
+        Self { id, copies, is_founded: false, is_withheld: false }
     }
 }
 
-/// One copy of a server. It has a process and a directory.
+impl ServerEntry {
+    /// Of all copies.
+    pub(super) fn all_ports(&self) -> Vec<u16> {
+        let copies = self.group.iter().flat_map(|group| group.copies.values());
+        self.ports.all().into_iter().chain(copies.flat_map(|copy| copy.all())).collect()
+    }
+
+    /// Its only one, or those of its group.
+    pub(super) fn copies(&self) -> Vec<Copy> {
+        match &self.group {
+            Some(group) => group.copies.keys().map(|host| Copy::new(&self.name, host)).collect(),
+            None => vec![Copy::new(&self.name, &self.name)],
+        }
+    }
+}
+
+/// One copy of a server. It has a process, and a directory within that of its host.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Copy {
     pub(super) server: String,
-    /// From 1 on.
-    pub(super) number: u16,
+    /// Called as the server whose own host it is.
+    pub(super) host: String,
+}
+
+impl Copy {
+    pub(super) fn new(server: &str, host: &str) -> Self {
+        Self { server: server.to_owned(), host: host.to_owned() }
+    }
 }
 
 impl Display for Copy {
-    /// The first one is called as its server, and no server as one of the others.
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        match self.number {
-            1 => write!(f, "{}", self.server),
-            number => write!(f, "{}@{number}", self.server),
-        }
+        let Self { server, host } = self;
+        if server == host { f.write_str(server) } else { write!(f, "{server}@{host}") }
     }
 }
 
@@ -108,6 +139,12 @@ pub(super) struct CopyPorts {
     pub(super) ports: Ports,
     /// For the other copies.
     pub(super) copy: u16,
+}
+
+impl CopyPorts {
+    pub(super) const fn all(self) -> [u16; 4] {
+        [self.ports.resp, self.ports.http, self.ports.peer, self.copy]
+    }
 }
 
 /// A file that cannot be used.
@@ -157,19 +194,20 @@ impl ClusterFile {
             None => {
                 let name = name.to_owned();
                 let ports = Ports::default();
-                let copies = Vec::new();
-                self.servers.push(ServerEntry { name, ports, copies, removing: false });
+                self.servers.push(ServerEntry { name, ports, group: None, removing: false });
                 self.servers.len() - 1
             }
         };
         &mut self.servers[index]
     }
 
-    /// The copies of a server; of one that is still to be made, as many as each shall have.
-    pub(super) fn copies_of(&self, server: &str) -> Vec<Copy> {
-        let entry = self.servers.iter().find(|entry| entry.name == server);
-        let n_copies = entry.map_or(self.copies, |entry| (entry.copies.len() as u16).max(1));
-        (1..=n_copies).map(|number| Copy { server: server.to_owned(), number }).collect()
+    pub(super) fn server(&self, name: &str) -> Option<&ServerEntry> {
+        self.servers.iter().find(|entry| entry.name == name)
+    }
+
+    /// That of a server with several copies.
+    pub(super) fn group(&self, server: &str) -> Option<&GroupEntry> {
+        self.server(server)?.group.as_ref()
     }
 
     /// Every port that is spoken for, but for those of this server.
@@ -200,6 +238,17 @@ pub(super) fn check_name(name: &str, servers: &[ServerEntry]) -> Result<(), Stri
     } else {
         Ok(())
     }
+}
+
+/// Why so many servers cannot have so many copies each.
+pub(super) fn check_hosts(n_servers: usize, copies: u16) -> Result<(), String> {
+    if copies == 1 || n_servers >= usize::from(copies) {
+        return Ok(());
+    }
+    Err(format!(
+        "{copies} copies need {copies} servers at least, not {n_servers}: each copy is on the host \
+         of another server"
+    ))
 }
 
 /// The names of the first servers of a cluster.

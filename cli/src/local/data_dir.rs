@@ -6,12 +6,15 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
+use handoff::ClusterId;
 
 use super::cluster_file::{ClusterFile, Copy};
 use crate::failure::Failure;
 
 const LOCK_FILE: &str = "LOCK";
 const LOGS: &str = "logs";
+/// In the directory of a host: those of the copies of other servers.
+const GUESTS: &str = "copies";
 
 /// The directory, locked for as long as this value lives.
 #[derive(Debug)]
@@ -61,12 +64,19 @@ impl DataDir {
 
     /// The directory of one copy of a server.
     pub(super) fn copy(&self, copy: &Copy) -> PathBuf {
-        self.root.join(copy.to_string())
+        let host = self.root.join(&copy.host);
+        if copy.server == copy.host { host } else { host.join(GUESTS).join(&copy.server) }
+    }
+
+    /// For work on that directory while no process runs in it.
+    pub(super) fn config(&self, cluster: ClusterId, copy: &Copy) -> kvnode::Config {
+        kvnode::Config::for_directory(copy.server.clone(), cluster, self.copy(copy))
     }
 
     /// The log of one process.
     pub(super) fn log(&self, name: &str) -> PathBuf {
-        self.root.join(LOGS).join(format!("{name}.log"))
+        // The names of a server and a host together may be too long for a file.
+        self.root.join(LOGS).join(format!("{name:.240}.log"))
     }
 
     /// The ring document.
@@ -105,19 +115,44 @@ impl DataDir {
         replace(&self.cluster_file(), ring::seal(&json).as_bytes())
     }
 
-    /// Deletes all that a copy of a server left behind. Nothing there is no error.
+    /// Deletes all that a copy of a server left behind, and the directory of its host with the last
+    /// one. Nothing there is no error.
     pub(super) fn delete(&self, copy: &Copy) -> anyhow::Result<()> {
-        let path = self.copy(copy);
-        match fs::remove_dir_all(&path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                Err(error).with_context(|| format!("delete {}", path.display()))
-            }
-            _ => Ok(()),
+        let (path, host) = (self.copy(copy), self.root.join(&copy.host));
+        let delete = |entry: io::Result<fs::DirEntry>| match entry? {
+            entry if entry.file_name() == GUESTS => Ok(()),
+            entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
+            entry => fs::remove_file(entry.path()),
+        };
+        match fs::read_dir(&path).and_then(|mut entries| entries.try_for_each(delete)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            deleted => deleted.with_context(|| format!("delete {}", path.display()))?,
         }
+        remove_empty(&path, &host);
+        Ok(())
+    }
+
+    /// Deletes a copy of this group. Other data there is renamed, to the path that is given back.
+    pub(super) fn discard(
+        &self,
+        cluster: ClusterId,
+        copy: &Copy,
+        group: u64,
+    ) -> anyhow::Result<Option<PathBuf>> {
+        let aside = kvnode::discard_copy(&self.config(cluster, copy), group)?;
+        remove_empty(&self.copy(copy), &self.root.join(&copy.host));
+        Ok(aside)
     }
 
     fn cluster_file(&self) -> PathBuf {
         self.root.join("cluster.json")
+    }
+}
+
+/// Removes the directories of a copy and of its host, where they are empty and no mount points.
+fn remove_empty(copy: &Path, host: &Path) {
+    for dir in [copy, &host.join(GUESTS), host] {
+        let _ = fs::remove_dir(dir);
     }
 }
 
@@ -169,7 +204,7 @@ mod tests {
         assert!(error.to_string().contains("in use by another `ringkv local`"), "{error}");
         drop(first);
         let data = DataDir::open(directory.path()).expect("free again");
-        let copy = Copy { server: "kv-1".to_owned(), number: 1 };
+        let copy = Copy::new("kv-1", "kv-1");
         fs::create_dir_all(data.copy(&copy).join("store")).expect("made");
         for _ in ["deleted", "nothing to do"] {
             data.delete(&copy).expect("gone");

@@ -1,7 +1,8 @@
 //! Shell. The servers of a local cluster: their processes, ports, directories, and what is kept
 //! about them in cluster.json.
 
-mod copies;
+mod groups;
+mod steps;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -9,14 +10,18 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use node_api::{CopyState, ServerAddresses};
-use tokio::sync::{Notify, watch};
+use anyhow::Context as _;
+use node_api::ServerAddresses;
+use rebalance::CopyGroup;
+use shell::rng::{OsRng, Rng as _};
+use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
-use super::cluster_file::{ClusterFile, Copy, CopyPorts, Ports};
+use super::cluster_file::{ClusterFile, Copy, CopyPorts, GroupEntry, Ports, ServerEntry};
 use super::data_dir::DataDir;
 use super::keeper::{Keeper, Place};
+use super::ports;
 use super::role::Role;
-use super::{leaders, ports};
 use crate::bars::Console;
 
 /// How long a server may take to end before its process is killed.
@@ -34,6 +39,14 @@ pub(super) struct Meeting {
     pub(super) coordinator_url: String,
 }
 
+/// How servers with several copies run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CopyOptions {
+    /// For so long a copy may be missing before another host gets one.
+    pub(super) replace_after: Duration,
+    pub(super) no_leases: bool,
+}
+
 /// All servers that run.
 pub(super) struct Fleet {
     data: DataDir,
@@ -41,23 +54,34 @@ pub(super) struct Fleet {
     meeting: Meeting,
     place: Place,
     addresses: watch::Sender<Addresses>,
-    /// Told when servers shall have another number of copies.
-    copies_wished: Notify,
+    options: CopyOptions,
+    /// Told when a roster may have changed.
+    rosters: watch::Sender<()>,
+    /// Held by whoever stops copies or works in their directories.
+    changing: tokio::sync::Mutex<()>,
     state: Mutex<State>,
 }
 
 struct State {
     cluster: ClusterFile,
-    keepers: BTreeMap<Copy, Keeper>,
-    /// What copies say that answer, where servers have several.
-    copies: BTreeMap<Copy, CopyState>,
+    running: BTreeMap<Copy, Running>,
+    /// Those that are founded, by their servers.
+    groups: BTreeMap<String, CopyGroup>,
+}
+
+struct Running {
+    keeper: Keeper,
+    /// Where it is one of several copies.
+    _asking: Option<AbortOnDropHandle<()>>,
 }
 
 impl State {
-    fn take_keepers(&mut self, server: &str) -> BTreeMap<Copy, Keeper> {
-        let all = std::mem::take(&mut self.keepers).into_iter();
+    /// The copies of a server, to be stopped. What they have said is forgotten.
+    fn take_running(&mut self, server: &str) -> BTreeMap<Copy, Running> {
+        self.groups.remove(server);
+        let all = std::mem::take(&mut self.running).into_iter();
         let (taken, kept) = all.partition(|(copy, _)| copy.server == server);
-        self.keepers = kept;
+        self.running = kept;
         taken
     }
 }
@@ -70,12 +94,11 @@ impl Fleet {
         console: Console,
         meeting: Meeting,
         place: Place,
+        options: CopyOptions,
     ) -> Self {
-        let (keepers, copies) = (BTreeMap::new(), BTreeMap::new());
-        let state = Mutex::new(State { cluster, keepers, copies });
-        let addresses = watch::Sender::new(Addresses::new());
-        let copies_wished = Notify::new();
-        Self { data, console, meeting, place, addresses, copies_wished, state }
+        let (running, groups, addresses, rosters, changing) = Default::default();
+        let state = Mutex::new(State { cluster, running, groups });
+        Self { data, console, meeting, place, addresses, options, rosters, changing, state }
     }
 
     /// Where the servers are reached, with each change.
@@ -100,39 +123,61 @@ impl Fleet {
             self.delete(&entry.name)?;
         }
         let known = cluster.servers.iter().filter(|entry| !entry.removing);
-        self.start(known.map(|entry| &entry.name).chain(&cluster.wanted));
+        known.for_each(|entry| self.start_copies(&entry.name));
+        self.start(&cluster.wanted);
         Ok(())
     }
 
-    /// Starts those of the servers that have no process yet.
+    /// Starts those of the servers that are new.
     pub(super) fn start<'a>(self: &Arc<Self>, names: impl IntoIterator<Item = &'a String>) {
         for name in names {
-            let copies = self.state().cluster.copies_of(name);
-            copies.into_iter().for_each(|copy| self.start_copy(copy));
+            let mut state = self.state();
+            if state.cluster.server(name).is_none() {
+                let group =
+                    GroupEntry { is_withheld: true, ..GroupEntry::new(OsRng.next_u64(), name) };
+                state.cluster.server_mut(name).group = (state.cluster.copies > 1).then_some(group);
+                drop(state);
+                self.start_copies(name);
+            }
         }
     }
 
-    fn start_copy(self: &Arc<Self>, copy: Copy) {
-        let mut state = self.state();
-        if state.keepers.contains_key(&copy) {
-            return;
+    /// Starts the copies of a server that have no process, unless their group is to be founded.
+    fn start_copies(self: &Arc<Self>, server: &str) {
+        let State { cluster, running, groups } = &mut *self.state();
+        let Some(entry) = cluster.server(server) else { return };
+        if let Some(group) = &entry.group {
+            if !group.is_founded {
+                return;
+            }
+            let new = || CopyGroup::new(server, group.copies.keys().cloned());
+            groups.entry(server.to_owned()).or_insert_with(new);
         }
-        let has_others = state.cluster.copies_of(&copy.server).len() > 1;
-        if has_others {
-            let (fleet, asked) = (Arc::clone(self), copy.clone());
-            let (teller, told) = (Arc::clone(self), copy.clone());
-            tokio::spawn(leaders::follow(
-                move || fleet.http_address(&asked),
-                move |state| teller.learn(&told, state),
-            ));
+        for copy in entry.copies() {
+            running.entry(copy).or_insert_with_key(|copy| self.run(copy, entry.group.is_some()));
         }
+    }
+
+    fn run(self: &Arc<Self>, copy: &Copy, has_others: bool) -> Running {
         let (fleet, started) = (Arc::clone(self), copy.clone());
         let (name, console) = (copy.to_string(), self.console.clone());
         let role = Role { log: self.data.log(&name), name, console };
         let arguments = Box::new(move || fleet.prepare_start(&started));
         // A copy that ceases to lead begins its process anew.
         let place = if has_others { Place::Apart } else { self.place.clone() };
-        state.keepers.insert(copy, Keeper::start(role, place, arguments));
+        let ask = || AbortOnDropHandle::new(tokio::spawn(Arc::clone(self).ask(copy.clone())));
+        Running { keeper: Keeper::start(role, place, arguments), _asking: has_others.then(ask) }
+    }
+
+    /// Changes cluster.json. Where that cannot be kept, nothing has changed.
+    fn edit<T>(&self, edit: impl FnOnce(&mut ClusterFile) -> T) -> anyhow::Result<T> {
+        let mut state = self.state();
+        let mut cluster = state.cluster.clone();
+        let edited = edit(&mut cluster);
+        self.data.store(&cluster)?;
+        state.cluster = cluster;
+        self.rosters.send_replace(());
+        Ok(edited)
     }
 
     /// Keeps durably which servers are wanted in the ring.
@@ -145,20 +190,17 @@ impl Fleet {
     /// Stops a server that has retired, and deletes all that it had. A crash in between is taken
     /// up again by [`Fleet::start_known`].
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
-        let keepers = {
-            let mut state = self.state();
-            state.cluster.server_mut(name).removing = true;
-            self.data.store(&state.cluster)?;
-            state.take_keepers(name)
-        };
-        stop_all(keepers).await;
+        let _changing = self.changing.lock().await;
+        self.edit(|cluster| cluster.server_mut(name).removing = true)?;
+        let running = self.state().take_running(name);
+        stop_all(running, STOP_GRACE).await;
         self.delete(name)
     }
 
     /// Stops all servers at the same time.
     pub(super) async fn stop(&self) {
-        let keepers = std::mem::take(&mut self.state().keepers);
-        stop_all(keepers).await;
+        let running = std::mem::take(&mut self.state().running);
+        stop_all(running, STOP_GRACE).await;
         let mut state = self.state();
         if state.cluster.unsynced_since.take().is_some() {
             rustix::fs::sync();
@@ -170,10 +212,9 @@ impl Fleet {
     }
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
-        let copies = self.state().cluster.copies_of(name);
-        copies.iter().try_for_each(|copy| self.data.delete(copy))?;
+        let copies = self.state().cluster.server(name).map(ServerEntry::copies);
+        copies.iter().flatten().try_for_each(|copy| self.data.delete(copy))?;
         let mut state = self.state();
-        state.copies.retain(|copy, _| copy.server != name);
         state.cluster.servers.retain(|entry| entry.name != name);
         self.data.store(&state.cluster)?;
         self.addresses.send_modify(|addresses| {
@@ -185,43 +226,26 @@ impl Fleet {
     /// Settles the ports of a copy that is about to start, tells everybody where the server is, and
     /// makes the command line.
     fn prepare_start(&self, copy: &Copy) -> anyhow::Result<Vec<OsString>> {
-        let mut state = self.state();
-        let cluster = &mut state.cluster;
-        let before = cluster.clone();
-        let mut taken = cluster.ports_beside(&copy.server);
-        let n_copies = cluster.copies_of(&copy.server).len();
-        let entry = cluster.server_mut(&copy.server);
-        let mut more = Vec::new();
-        let ports = if n_copies == 1 {
-            entry.ports = ports::choose(entry.ports, &taken)?;
-            entry.ports
-        } else {
-            entry.copies.resize_with(n_copies, CopyPorts::default);
-            for place in 0..n_copies {
-                taken.extend(entry.all_ports());
-                if entry.copies[place].copy == 0 {
-                    entry.copies[place].copy = ports::choose_one(&taken)?;
-                }
-            }
-            taken = before.ports_beside(&copy.server);
-            let place = usize::from(copy.number) - 1;
-            let others = entry.copies.iter().enumerate().filter(|(other, _)| *other != place);
-            taken.extend(others.flat_map(|(_, other)| other.ports.all()));
-            taken.extend(entry.copies.iter().map(|other| other.copy));
-            let ports = ports::choose(entry.copies[place].ports, &taken)?;
-            entry.copies[place].ports = ports;
-            more = self.copy_arguments(copy, &entry.copies);
-            ports
+        let (cluster, Copy { server, host }) = (self.cluster(), copy);
+        let (entry, mut taken) =
+            (cluster.server(server).context("it is gone")?, cluster.ports_beside(server));
+        let Some(mut group) = entry.group.clone() else {
+            let [resp, http, peer] = ports::choose(entry.ports.all(), &taken)?;
+            let ports = Ports { resp, http, peer };
+            self.edit(|cluster| cluster.server_mut(server).ports = ports)?;
+            self.tell_address(server, ports);
+            return Ok(self.arguments(&cluster, copy, ports));
         };
-        if *cluster != before {
-            self.data.store(cluster)?;
-        }
-        if n_copies == 1 {
-            self.tell_address(&copy.server, ports);
-        }
-        let mut arguments = self.arguments(cluster, copy, ports);
-        arguments.extend(more);
-        Ok(arguments)
+        let stored = group.copies.remove(host).context("it is gone")?;
+        taken.extend(group.copies.values().flat_map(|other| other.all()));
+        let [resp, http, peer, port] = ports::choose(stored.all(), &taken)?;
+        let (ports, id) = (Ports { resp, http, peer }, group.id.to_string());
+        group.copies.insert(host.clone(), CopyPorts { ports, copy: port });
+        self.edit(|cluster| cluster.server_mut(server).group = Some(group))?;
+        let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port)).to_string();
+        let more = ["--copy", &address, "--host", host, "--group", &id].into_iter();
+        let more = more.chain(self.options.no_leases.then_some("--no-leases")).map(OsString::from);
+        Ok(self.arguments(&cluster, copy, ports).into_iter().chain(more).collect())
     }
 
     fn tell_address(&self, server: &str, ports: Ports) {
@@ -243,29 +267,14 @@ impl Fleet {
         words.chain(data).collect()
     }
 
-    /// How a copy finds the others.
-    fn copy_arguments(&self, copy: &Copy, copies: &[CopyPorts]) -> Vec<OsString> {
-        let address = |ip: IpAddr, ports: &CopyPorts| SocketAddr::new(ip, ports.copy).to_string();
-        let own = &copies[usize::from(copy.number) - 1];
-        let all: Vec<_> = copies.iter().map(|it| address(self.meeting.reached_at, it)).collect();
-        let own = address(Ipv4Addr::LOCALHOST.into(), own);
-        let mut words = vec!["--copy".to_owned(), own, "--copies".to_owned(), all.join(",")];
-        let other = |number| Copy { number, ..copy.clone() };
-        let has_data = |copy: &Copy| kvnode::has_data(&self.data.copy(copy));
-        if copy.number == 1 && !(2..=copies.len() as u16).map(other).any(|it| has_data(&it)) {
-            words.push("--first-copy".to_owned());
-        }
-        words.into_iter().map(OsString::from).collect()
-    }
-
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-async fn stop_all(keepers: BTreeMap<Copy, Keeper>) {
-    let stops: Vec<_> =
-        keepers.into_values().map(|keeper| tokio::spawn(keeper.stop(STOP_GRACE))).collect();
+async fn stop_all(running: impl IntoIterator<Item = (Copy, Running)>, grace: Duration) {
+    let stops = running.into_iter().map(|(_, running)| tokio::spawn(running.keeper.stop(grace)));
+    let stops: Vec<_> = stops.collect();
     for stop in stops {
         let _ = stop.await;
     }

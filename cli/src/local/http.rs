@@ -18,15 +18,16 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::MAX_SERVERS;
-use super::cluster_file::check_name;
+use super::cluster_file::{check_hosts, check_name};
 use super::fleet::Fleet;
-use crate::cluster_api::{CopiesOfEach, Scale, WhichServers};
+use crate::cluster_api::{CopiesOfEach, GoOnWith, Scale, WhichServers};
 
 /// How long a question about a membership that has not changed is held.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(1);
 /// How old the numbers of keys may be in an answer; while data moves, counting would slow it.
 const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
 const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
+const TOO_FEW: &str = "too few servers";
 
 /// What the handlers share.
 #[derive(Clone)]
@@ -92,9 +93,7 @@ async fn status(
         let age = if moving { COUNT_AGE_MOVING } else { COUNT_AGE_IDLE };
         status = api.coordinator.status_counted(age).await;
     }
-    let mut status = Status::clone(&status);
-    api.fleet.add_copies(&mut status);
-    Ok((StatusCode::OK, Json(status)))
+    Ok((StatusCode::OK, Json(api.fleet.with_copies(&status))))
 }
 
 async fn add_server(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
@@ -117,6 +116,7 @@ async fn remove_server(
     body: Result<Bytes, BytesRejection>,
 ) -> Answer<Change> {
     let WhichServers { name, count } = parse(body)?;
+    api.keep_hosts(api.fleet.cluster().wanted.len().saturating_sub(count.map_or(1, usize::from)))?;
     api.change(|coordinator, servers| match count.map(|count| servers.checked_sub(count.into())) {
         None => Ok(coordinator.remove_server(name.as_deref())?),
         Some(None | Some(0)) => Err(ChangeError::LastServer.into()),
@@ -126,12 +126,16 @@ async fn remove_server(
 
 async fn scale(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
     let Scale { servers } = parse_some(&body?, "how many \"servers\" there shall be")?;
+    api.keep_hosts(servers.into())?;
     api.change(|coordinator, _| Ok(coordinator.set_replicas(bounded(servers.into())?)?))
 }
 
 async fn copies(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Accepted> {
     let CopiesOfEach { copies } = parse_some(&body?, "how many \"copies\" each server shall have")?;
     let copies = super::copies(&copies.to_string()).map_err(Refusal::bad_request)?;
+    check_hosts(api.fleet.cluster().wanted.len(), copies).map_err(|why| {
+        Refusal::new(409, TOO_FEW, format!("{why}; `ringkv scale 3` adds servers"))
+    })?;
     api.fleet.wish_copies(copies).map_err(not_kept)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
@@ -186,17 +190,13 @@ async fn accept_data_loss(
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-#[derive(Deserialize)]
-struct ServerName {
-    name: String,
-}
-
 async fn accept_lost_copies(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
 ) -> Answer<Accepted> {
-    let ServerName { name } = parse_some(&body?, "the \"name\" of a server that /status reports")?;
-    let accepted = api.fleet.accept_lost_copies(&name).await;
+    let GoOnWith { name, host } =
+        parse_some(&body?, "the \"name\" of a server and the \"host\" of its last copy")?;
+    let accepted = api.fleet.accept_lost_copies(&name, &host).await;
     accepted.map_err(|error| Refusal::new(409, "not accepted", format!("{name}: {error:#}")))?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
@@ -207,6 +207,13 @@ async fn add_hash_tags(State(api): State<Api>) -> Answer<Accepted> {
 }
 
 impl Api {
+    /// Refuses to leave fewer servers than each has copies.
+    fn keep_hosts(&self, n_servers: usize) -> Result<(), Refusal> {
+        check_hosts(n_servers, self.fleet.cluster().copies).map_err(|why| {
+            Refusal::new(409, TOO_FEW, format!("{why}; run `ringkv copies 1` first"))
+        })
+    }
+
     /// Asks for a change, given how many servers are wanted so far, and keeps durably what is
     /// wanted before it says so.
     fn change(

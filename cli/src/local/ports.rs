@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use shell::rng::{OsRng, Rng};
 
-use super::cluster_file::Ports;
 use crate::bars::Console;
 use crate::failure::Failure;
 
@@ -76,19 +75,9 @@ pub(super) fn settle(ports: &[u16], wait: Duration) {
 }
 
 /// The ports as they are where all of them are free and not `taken` by plan, else other ones.
-pub(super) fn choose(stored: Ports, taken: &[u16]) -> anyhow::Result<Ports> {
+pub(super) fn choose<const N: usize>(stored: [u16; N], taken: &[u16]) -> anyhow::Result<[u16; N]> {
     let is_free = |port: u16| port != 0 && !taken.contains(&port) && is_free_here(port);
-    if stored.all().into_iter().all(is_free) {
-        return Ok(stored);
-    }
-    let [resp, http, peer] = draw(is_free)?;
-    Ok(Ports { resp, http, peer })
-}
-
-/// A port that is free and not `taken` by plan.
-pub(super) fn choose_one(taken: &[u16]) -> anyhow::Result<u16> {
-    let [port] = draw(|port| !taken.contains(&port) && is_free_here(port))?;
-    Ok(port)
+    if stored.into_iter().all(is_free) { Ok(stored) } else { draw(is_free) }
 }
 
 /// So many different ports of the loopback address on which nobody listens.
@@ -121,15 +110,15 @@ mod tests {
 
     #[test]
     fn ports_that_are_taken_are_replaced() {
-        let first = choose(Ports::default(), &[]).expect("free ports");
-        for port in first.all() {
+        let first = choose([0; 3], &[]).expect("free ports");
+        for port in first {
             assert!(RANGE.contains(&port));
         }
         let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let taken = Ports { peer: holder.local_addr().expect("bound").port(), ..first };
-        let other = choose(taken, &first.all()).expect("free ports");
-        assert!(other.all().iter().all(|port| !taken.all().contains(port)), "{other:?}");
-        let planned = choose(first, &[first.http]).expect("free ports");
-        assert!(!planned.all().contains(&first.http), "{planned:?}");
+        let taken = [first[0], first[1], holder.local_addr().expect("bound").port()];
+        let other = choose(taken, &first).expect("free ports");
+        assert!(other.iter().all(|port| !taken.contains(port)), "{other:?}");
+        let planned = choose(first, &[first[1]]).expect("free ports");
+        assert!(!planned.contains(&first[1]), "{planned:?}");
     }
 }

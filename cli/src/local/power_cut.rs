@@ -5,9 +5,10 @@
 use std::fs;
 
 use anyhow::Context as _;
-use kvnode::Config;
+use kvnode::store::Seat;
+use shell::rng::{OsRng, Rng as _};
 
-use super::cluster_file::{ClusterFile, Copy};
+use super::cluster_file::{ClusterFile, Copy, GroupEntry, ServerEntry};
 use super::data_dir::DataDir;
 use crate::bars::Console;
 use crate::options::Durability;
@@ -23,7 +24,7 @@ fn boot_id() -> Option<String> {
 /// Names the start of the machine since which copies have written what may not be on disk.
 pub(super) fn unsynced_since(cluster: &ClusterFile) -> Option<String> {
     let has_copies =
-        cluster.copies > 1 || cluster.servers.iter().any(|entry| entry.copies.len() > 1);
+        cluster.copies > 1 || cluster.servers.iter().any(|entry| entry.group.is_some());
     let is_synced = cluster.durability == Durability::Always || !has_copies;
     if is_synced { None } else { boot_id() }
 }
@@ -35,26 +36,35 @@ pub(super) fn recover(
     console: &Console,
 ) -> anyhow::Result<()> {
     let was_cut = cluster.unsynced_since.is_some() && cluster.unsynced_since != boot_id();
-    for entry in cluster.servers.iter().filter(|entry| was_cut && entry.copies.len() > 1) {
-        let copies = cluster.copies_of(&entry.name);
-        leave_longest(data, cluster, &copies).with_context(|| format!("recover {}", entry.name))?;
-        console.say(&format!("{} goes on from its longest log after a power cut", entry.name));
+    for entry in cluster.servers.clone().iter().filter(|_| was_cut) {
+        let (name, Some(former)) = (&entry.name, &entry.group) else { continue };
+        let longest = longest(data, cluster, entry, former.id).with_context(|| {
+            format!("compare the copies of {name} after a power cut; remove one that is damaged")
+        })?;
+        let Some(longest) = longest else { continue };
+        cluster.server_mut(name).group = Some(GroupEntry::new(OsRng.next_u64(), &longest.host));
+        data.store(cluster)?;
+        for copy in entry.copies().iter().filter(|copy| **copy != longest) {
+            data.discard(cluster.cluster, copy, former.id)?;
+        }
+        console.say(&format!("{name} goes on from its longest log after a power cut"));
     }
     cluster.unsynced_since = unsynced_since(cluster);
     Ok(())
 }
 
-fn leave_longest(data: &DataDir, cluster: &ClusterFile, copies: &[Copy]) -> anyhow::Result<()> {
-    let config =
-        |copy: &Copy| Config::for_directory(copy.server.clone(), cluster.cluster, data.copy(copy));
-    let mut longest = None;
-    for copy in copies.iter().filter(|copy| kvnode::has_data(&data.copy(copy))) {
-        let last = kvnode::last_entry(&config(copy))?;
-        if longest.as_ref().is_none_or(|(longest, _)| *longest < last) {
-            longest = Some((last, copy));
-        }
+/// `None` where only one copy has data. It may lack more than a second, so a person decides.
+fn longest(
+    data: &DataDir,
+    cluster: &ClusterFile,
+    entry: &ServerEntry,
+    group: u64,
+) -> anyhow::Result<Option<Copy>> {
+    let mut logs = Vec::new();
+    for copy in entry.copies() {
+        let seat = Seat { group, host: copy.host.clone() };
+        let last = kvnode::last_entry(&data.config(cluster.cluster, &copy), seat)?;
+        logs.extend(last.map(|last| (last, copy)));
     }
-    let Some((_, longest)) = longest else { return Ok(()) };
-    kvnode::give_up_others(&config(longest))?;
-    copies.iter().filter(|copy| *copy != longest).try_for_each(|copy| data.delete(copy))
+    Ok(logs.iter().max().filter(|_| logs.len() > 1).map(|(_, copy)| copy.clone()))
 }

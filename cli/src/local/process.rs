@@ -36,7 +36,7 @@ pub(super) async fn run(
         .spawn()
         .context("start the process")?;
     // The process ends when this pipe does, so it never outlives its supervisor.
-    let _stdin = child.stdin.take();
+    let stdin = child.stdin.take();
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let status = loop {
@@ -44,6 +44,8 @@ pub(super) async fn run(
             status = child.wait() => break Some(status),
             _ = looks.tick() => show_trouble(role, &mut log),
             grace = &mut *stop => {
+                // Unlike a signal that is not lost on a copy that is just beginning anew.
+                drop(stdin);
                 end(role, &mut child, grace.unwrap_or_default()).await;
                 break None;
             }
@@ -62,7 +64,9 @@ async fn end(role: &Role, child: &mut Child, grace: Duration) {
         tracing::warn!(name = role.name, %error, "cannot ask the process to end");
     }
     if timeout(grace, child.wait()).await.is_err() {
-        role.say_late(grace, "killing it");
+        if !grace.is_zero() {
+            role.say_late(grace, "killing it");
+        }
         if let Err(error) = child.kill().await {
             role.console.say(&format!("{} cannot be killed: {error}", role.name));
         }

@@ -5,8 +5,8 @@ use std::path::Path;
 
 use rebalance::Status;
 
-use crate::figures;
 use crate::options::DEFAULT_URL;
+use crate::{copy_news, figures};
 
 /// The announcement: addresses, and commands to try.
 pub(super) fn text(status: &Status, data: &Path, resp: SocketAddr, http: SocketAddr) -> String {
@@ -20,7 +20,8 @@ pub(super) fn text(status: &Status, data: &Path, resp: SocketAddr, http: SocketA
     text.push_str(&format!("  Redis clients  {resp}\n  HTTP clients   {http}\n"));
     for server in &status.servers {
         let address = server.address.as_deref().unwrap_or("-");
-        text.push_str(&format!("  {:<13}  {address}\n", server.name));
+        let copies = server.copies.as_ref().map(|it| format!("  {}", copy_news::text(it)));
+        text.push_str(&format!("  {:<13}  {address}{}\n", server.name, copies.unwrap_or_default()));
     }
     text.push_str(&format!(
         "try:\n  redis-cli -p {} set greeting hello\n  curl -X POST {}:{}/add-server\n  \

@@ -16,13 +16,14 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::cluster_file::ClusterFile;
 use super::data_dir::DataDir;
-use super::fleet::{Fleet, Meeting};
+use super::fleet::{CopyOptions, Fleet, Meeting};
 use super::http::{self, Api};
 use super::keeper::{Keeper, Place};
 use super::role::Role;
-use super::{copies, ready, scheduling};
+use super::{ready, scheduling};
 use crate::bars::{Console, ProgressView};
 use crate::cluster_client::ClusterClient;
+use crate::copy_news::CopyNews;
 use crate::failure::Failure;
 use crate::reasons::{self, Reasons};
 
@@ -47,6 +48,7 @@ pub(super) struct Surroundings {
     pub(super) place: Place,
     /// Whether a new cluster gets them.
     pub(super) hash_tags: bool,
+    pub(super) copies: CopyOptions,
     pub(super) console: Console,
 }
 
@@ -63,6 +65,7 @@ pub(super) async fn run(
         clients_max,
         place,
         hash_tags,
+        copies,
         console,
     } = surroundings;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, coordinator_port))
@@ -76,7 +79,8 @@ pub(super) async fn run(
     let wanted = cluster.wanted.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let meeting = Meeting { reached_at, coordinator_url: coordinator_url.clone() };
-    let fleet = Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone()));
+    let fleet =
+        Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone(), copies));
     let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
         .await
         .map_err(|error| Failure::storage(error.into()))?;
@@ -98,9 +102,9 @@ pub(super) async fn run(
     let mut tasks = JoinSet::new();
     tasks.spawn(start_wanted(coordinator.clone(), Arc::clone(&fleet)));
     tasks.spawn(remove_retired(coordinator.clone(), Arc::clone(&fleet)));
-    tasks.spawn(copies::keep(Arc::clone(&fleet)));
+    tasks.spawn(Arc::clone(&fleet).tend_copies());
     let url = ready::url(public);
-    tasks.spawn(watch(coordinator.clone(), console.clone(), url));
+    tasks.spawn(watch(coordinator.clone(), Arc::clone(&fleet), console.clone(), url));
     let announcing = announce(&coordinator, &fleet, resp, public, &console);
     tokio::select! {
         _ = signals.asked() => {}
@@ -166,7 +170,7 @@ async fn announce(
     let clock = SystemClock::new();
     let (mut told, mut waiting) = (clock.monotonic(), String::new());
     loop {
-        let status = coordinator.status();
+        let status = fleet.with_copies(&coordinator.status());
         let router_ready = router.is_ok("/readyz").await;
         if router_ready && is_serving(&status) {
             Console::print(&ready::text(&status, fleet.data().root(), resp, http));
@@ -221,16 +225,17 @@ async fn remove_retired(coordinator: Coordinator, fleet: Arc<Fleet>) {
 }
 
 /// Shows changes of the ring as they go on, and what they wait for.
-async fn watch(coordinator: Coordinator, console: Console, url: String) {
+async fn watch(coordinator: Coordinator, fleet: Arc<Fleet>, console: Console, url: String) {
     let mut view = ProgressView::new(console);
-    let mut reasons = Reasons::default();
+    let (mut reasons, mut copies) = (Reasons::default(), CopyNews::default());
     let clock = SystemClock::new();
     let mut looks = interval(LOOK_EVERY);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let status = coordinator.status();
+        let status = fleet.with_copies(&coordinator.status());
         view.show(&status);
+        copies.observe(&status).iter().for_each(|news| view.say(news));
         for reason in reasons.observe(clock.monotonic(), &reasons::of(&status, &url)) {
             view.say(&reason);
         }

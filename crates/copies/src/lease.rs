@@ -52,13 +52,17 @@ impl Lease {
 
     /// Whether a read that came at `asked` may be answered from what was applied.
     pub(crate) fn covers(&self, asked: Duration, applied: u64, now: Duration) -> bool {
-        let is_confirmed = self.confirmed.is_some_and(|confirmed| asked <= confirmed);
-        is_confirmed && applied >= self.committed || self.until(applied).is_some_and(|it| now < it)
+        self.confirmed(applied).is_some_and(|confirmed| asked <= confirmed)
+            || self.until(applied).is_some_and(|until| now < until)
+    }
+
+    /// Reads that came until then may be answered from what was applied, at any later time.
+    pub(crate) fn confirmed(&self, applied: u64) -> Option<Duration> {
+        self.confirmed.filter(|_| applied >= self.committed)
     }
 
     /// Until when any read may be answered from what was applied.
     pub(crate) fn until(&self, applied: u64) -> Option<Duration> {
-        let confirmed = self.confirmed.filter(|_| !self.is_given_up && applied >= self.committed);
-        confirmed.map(|confirmed| confirmed + LEASE)
+        self.confirmed(applied).filter(|_| !self.is_given_up).map(|confirmed| confirmed + LEASE)
     }
 }

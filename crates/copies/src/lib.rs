@@ -5,22 +5,28 @@
 //! is what it needs of a disk, when the leader may answer reads, and how a lost copy is replaced
 //! (docs/adr/0016-leases-and-identity-of-copies.md).
 
+mod followers;
 mod lease;
 mod members;
 mod message;
+mod proposals;
 mod server_copy;
+mod succession;
 mod timing;
 
 #[cfg(test)]
 mod tests;
 
+pub use followers::Follower;
 pub use message::{
     MessageError, decode as decode_message, decode_members, encode as encode_message,
     encode_members,
 };
+pub use proposals::Proposals;
 pub use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
 pub use server_copy::{CopyId, Forgotten, Log, Proposed, ServerCopy, StartError, Write, Writing};
+pub use succession::{Fitness, Resignation, Trouble, resignation, successor};
 pub use timing::TICK;

@@ -2,17 +2,27 @@
 //! lost one. First it only follows: if it counted at once, one more loss could stop the group until
 //! it has everything.
 
+use std::collections::BTreeSet;
+
+use planted::Bug;
 use raft::eraftpb::{ConfChangeSingle, ConfChangeType, ConfChangeV2};
 use raft::{Raft, Storage};
 
 use crate::CopyId;
+use crate::followers::Followers;
 
 /// Kind (1) and copy (8, big-endian).
 const CHANGE_BYTES: usize = 9;
 
 /// The next step towards a group of these copies, as the leader sees it; `None` while it has to
-/// wait, and after the last one.
-pub(crate) fn next_step<L: Storage>(raft: &Raft<L>, copies: &[CopyId]) -> Option<ConfChangeV2> {
+/// wait, and after the last one. All voters change in one step: a group of two on the way from one
+/// to three would need both.
+pub(crate) fn next_step<L: Storage>(
+    raft: &Raft<L>,
+    followers: &Followers,
+    copies: &[CopyId],
+) -> Option<ConfChangeV2> {
+    use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     if raft.has_pending_conf() {
         return None;
     }
@@ -21,22 +31,22 @@ pub(crate) fn next_step<L: Storage>(raft: &Raft<L>, copies: &[CopyId]) -> Option
         // The leader that began to change places did not end it.
         return Some(ConfChangeV2::default());
     }
-    let gone = |group: &[CopyId]| group.iter().copied().find(|id| !copies.contains(id));
-    if let Some(gone) = gone(&members.learners) {
-        return Some(change([(ConfChangeType::RemoveNode, gone)]));
+    let without = |all: &[CopyId], some: &[CopyId]| -> BTreeSet<CopyId> {
+        all.iter().copied().filter(|id| !some.contains(id)).collect()
+    };
+    if let Some(gone) = without(&members.learners, copies).first() {
+        return Some(change([(RemoveNode, *gone)]));
     }
-    let lost = gone(&members.voters).map(|lost| (ConfChangeType::RemoveNode, lost));
-    let mut new = copies.iter().filter(|id| !members.voters.contains(id)).peekable();
-    if new.peek().is_none() {
-        return lost.map(|lost| change([lost]));
+    let (new, gone) = (without(copies, &members.voters), without(&members.voters, copies));
+    if let Some(unknown) = new.iter().find(|id| !members.learners.contains(id)) {
+        return Some(change([(AddLearnerNode, *unknown)]));
     }
-    new.find_map(|&new| match raft.prs().get(new) {
-        Some(copy) if copy.matched >= raft.raft_log.committed => {
-            Some(change([(ConfChangeType::AddNode, new)].into_iter().chain(lost)))
-        }
-        Some(_) => None,
-        None => Some(change([(ConfChangeType::AddLearnerNode, new)])),
-    })
+    let are_full =
+        new.iter().all(|id| followers.is_complete(*id)) || planted::is(Bug::VotesBeforeFull);
+    // A leader hands over before it goes.
+    let is_due = are_full && !gone.contains(&raft.id) && new.len() + gone.len() > 0;
+    let added = new.into_iter().map(|id| (AddNode, id));
+    is_due.then(|| change(added.chain(gone.into_iter().map(|id| (RemoveNode, id)))))
 }
 
 fn change(changes: impl IntoIterator<Item = (ConfChangeType, CopyId)>) -> ConfChangeV2 {

@@ -8,16 +8,19 @@ use planted::Bug;
 use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
 use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, Storage};
 
+use crate::followers::{Follower, Followers};
 use crate::lease::Lease;
 use crate::members;
-use crate::timing::{CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, TICK};
+use crate::timing::{
+    CAMPAIGN_TICKS, CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_HASTE, TICK,
+};
 
 /// Bytes of entries in a message, at least one entry.
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 /// Bytes of entries that are applied at once, at least one entry.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 /// Messages with entries that another copy has not answered.
-const MAX_UNANSWERED: usize = 256;
+const MAX_UNANSWERED: usize = 32;
 
 /// Names a copy within its group. It belongs to one disk for ever: a copy that lost its memory is
 /// another one.
@@ -86,8 +89,9 @@ pub struct ServerCopy<L: Log> {
     node: RawNode<L>,
     started: Duration,
     ticked: Duration,
-    /// Begins anew each time that this copy does not lead.
+    /// Both begin anew each time that this copy does not lead.
     lease: Lease,
+    followers: Followers,
 }
 
 /// A write that is under way, with what has to wait for it.
@@ -120,7 +124,8 @@ impl<L: Log> ServerCopy<L> {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger)?;
-        let mut copy = Self { node, started: now, ticked: now, lease: Lease::default() };
+        let (lease, followers) = Default::default();
+        let mut copy = Self { node, started: now, ticked: now, lease, followers };
         copy.choose_timeout();
         // Only then it knows who belongs to the group.
         let mut committed = Vec::new();
@@ -151,17 +156,19 @@ impl<L: Log> ServerCopy<L> {
         self.node.raft.prs().conf().to_conf_state()
     }
 
-    /// The copies that vote, as far as this one knows; none while that changes.
+    /// The copies that vote, in order, as far as this one knows; none while that changes.
     pub fn voters(&self) -> Vec<CopyId> {
-        let members = self.members();
+        let mut members = self.members();
+        members.voters.sort_unstable();
         if members.voters_outgoing.is_empty() { members.voters } else { Vec::new() }
     }
 
     /// Takes the next step towards a group of exactly these copies, each of which is there. To be
     /// called now and then, by whichever copy leads, until [`ServerCopy::voters`] names them.
     pub fn settle(&mut self, copies: &[CopyId]) {
-        let step = if self.leads() { members::next_step(&self.node.raft, copies) } else { None };
-        if let Some(change) = step {
+        if self.leads()
+            && let Some(change) = members::next_step(&self.node.raft, &self.followers, copies)
+        {
             // Refused while the leadership is handed over; the next call tries again.
             let _ = self.node.propose_conf_change(members::encode(&change), change);
         }
@@ -187,14 +194,9 @@ impl<L: Log> ServerCopy<L> {
         self.node.raft.term
     }
 
-    /// The other copies that have everything that is committed, as the leader knows.
-    pub fn complete(&self) -> Vec<CopyId> {
-        let raft = &self.node.raft;
-        let others = raft.prs().iter().filter(|(id, _)| **id != raft.id);
-        others
-            .filter(|(_, copy)| copy.recent_active && copy.matched >= raft.raft_log.committed)
-            .map(|(id, _)| *id)
-            .collect()
+    /// The other copies, where this one leads.
+    pub fn followers(&self, now: Duration) -> Vec<Follower> {
+        self.followers.all(&self.members().voters, now)
     }
 
     /// Whether this copy leads, as far as it knows.
@@ -204,15 +206,22 @@ impl<L: Log> ServerCopy<L> {
 
     /// Takes note of the time. To be called at least once a [`TICK`].
     pub fn tick(&mut self, now: Duration) {
-        // After such a silence nobody counts on this copy any more, whatever it was.
-        self.ticked = self.ticked.max(now.saturating_sub(2 * ELECTION_TICKS * TICK));
+        // While it stood still itself it could hear nobody, so that is no silence of others. To
+        // count less time is always safe: leases go by the clock.
+        self.ticked = self.ticked.max(now.saturating_sub(HEARTBEAT_TICKS * TICK));
         while self.ticked + TICK <= now {
             self.ticked += TICK;
-            self.node.tick();
-            self.choose_timeout();
+            let is_hasty = self.node.raft.state == StateRole::PreCandidate;
+            for _ in 0..if is_hasty { PRE_VOTE_HASTE } else { 1 } {
+                self.node.tick();
+                self.choose_timeout();
+            }
         }
-        if self.leads() && self.lease.asked_at().is_none_or(|asked| asked + CONFIRM_EACH <= now) {
-            self.confirm(now);
+        if self.leads() {
+            self.followers.tick(&self.node.raft, now);
+            if self.lease.asked_at().is_none_or(|asked| asked + CONFIRM_EACH <= now) {
+                self.confirm(now);
+            }
         }
     }
 
@@ -236,8 +245,12 @@ impl<L: Log> ServerCopy<L> {
         if asks_for_vote && is_new && !planted::is(Bug::VoteAfterStart) {
             return Ok(());
         }
+        let from = message.from;
         // Of an earlier term, or from a copy that is gone.
         let _ = self.node.step(message);
+        if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) {
+            self.followers.heard(from, &self.node.raft, now);
+        }
         self.choose_timeout();
         Ok(())
     }
@@ -280,6 +293,11 @@ impl<L: Log> ServerCopy<L> {
     /// Until when reads may be answered without asking again, from what is applied.
     pub fn answers_until(&self) -> Option<Duration> {
         if self.leads() { self.lease.until(self.applied()) } else { None }
+    }
+
+    /// Reads that came until then may be answered from what is applied, without any lease.
+    pub fn confirmed_at(&self) -> Option<Duration> {
+        self.lease.confirmed(self.applied()).filter(|_| self.leads())
     }
 
     /// Asks the other copies whether this one still leads, for reads that came before.
@@ -334,7 +352,7 @@ impl<L: Log> ServerCopy<L> {
         self.apply_members(&committed)?;
         self.node.advance_apply();
         if !self.leads() {
-            self.lease = Lease::default();
+            (self.lease, self.followers) = Default::default();
         }
         for read in reads {
             let number = read.request_ctx.try_into().map(u64::from_be_bytes).unwrap_or_default();
@@ -360,12 +378,14 @@ impl<L: Log> ServerCopy<L> {
         Ok(())
     }
 
-    /// The library would draw it by chance. So it is another one for each copy and term, and the
-    /// same whenever a history is repeated.
+    /// The library would draw it by chance. Here the copies take turns, term by term, which is also
+    /// the same whenever a history is repeated.
     fn choose_timeout(&mut self) {
         let raft = &mut self.node.raft;
-        let mixed = (raft.id ^ raft.term.rotate_left(32)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        let n_ticks = ELECTION_TICKS + (mixed >> 32) as u32 % ELECTION_TICKS;
-        raft.set_randomized_election_timeout(n_ticks as usize);
+        let voters = raft.prs().conf().voters();
+        let place =
+            raft.prs().iter().filter(|(id, _)| **id < raft.id && voters.contains(**id)).count();
+        let turn = place.wrapping_add(raft.term as usize) % CAMPAIGN_TICKS.len();
+        raft.set_randomized_election_timeout(CAMPAIGN_TICKS[turn]);
     }
 }

@@ -7,14 +7,24 @@ use std::time::Duration;
 
 /// The least time that makes a difference.
 pub const TICK: Duration = Duration::from_millis(50);
-/// A copy that hears of no leader for so many ticks, or up to twice as many, wants to lead itself.
+/// For so many ticks after it has heard from a leader, a copy votes for nobody else.
 pub(crate) const ELECTION_TICKS: u32 = 20;
+/// After so many the first, second and third copy want to lead: when the others are free to vote,
+/// and so far apart that they do not split the votes.
+pub(crate) const CAMPAIGN_TICKS: [usize; 3] = [22, 25, 28];
+/// So much faster time passes for a copy whose pre-vote found no majority. That disturbs nobody,
+/// and the others may have been bound for just a moment longer.
+pub(crate) const PRE_VOTE_HASTE: usize = 4;
 /// Between two signs of life of a leader.
 pub(crate) const HEARTBEAT_TICKS: u32 = 4;
 /// How often a leader has itself confirmed. Before its lease ends it may miss a few answers.
 pub(crate) const CONFIRM_EACH: Duration = Duration::from_millis(200);
 /// How long a confirmed leader answers without asking again.
 pub(crate) const LEASE: Duration = Duration::from_millis(800);
+/// A copy is complete while it has all that was committed so long ago.
+pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
+/// For so long the copy on a server's own host has to be complete before it leads again.
+pub(crate) const CALM: Duration = Duration::from_secs(120);
 
 /// The last tick may come just after the leader was heard, and clocks may run a tenth apart.
 const MIN_SILENCE_MS: u128 = TICK.as_millis() * (ELECTION_TICKS as u128 - 1);

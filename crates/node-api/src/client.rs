@@ -11,8 +11,8 @@ use serde::de::DeserializeOwned;
 use crate::Secret;
 use crate::http::{HttpClient, HttpError};
 use crate::types::{
-    Accepted, CopyAddresses, CopyState, Count, CountRequest, Counted, Membership, NodeState,
-    Problem, Request, SAMPLED_RECORDS, TagAnswer, TagRequest,
+    Accepted, CopyState, Count, CountRequest, Counted, Membership, NodeState, Problem, Request,
+    Roster, SAMPLED_RECORDS, TagAnswer, TagRequest,
 };
 
 /// Records that a node is asked to count at a time: few enough to be counted well within any time
@@ -126,22 +126,17 @@ impl NodeClient {
         patient.ask(address, Method::POST, "admin/v1/migrate-tags", body).await
     }
 
-    /// `GET /copy`: of one of several copies of a server. While nothing changes, the answer takes
-    /// about a second.
-    pub async fn copy(&self, address: &str, known: Option<u64>) -> Result<CopyState, ClientError> {
-        let query = known.map_or_else(String::new, |generation| format!("?after={generation}"));
-        self.ask(address, Method::GET, &format!("admin/v1/copy{query}"), Bytes::new()).await
-    }
-
-    /// `POST /copies`: to one of several copies of a server.
-    pub async fn set_copies(
+    /// `POST /copy`: to one of several copies of a server. While its state has the known
+    /// generation, the answer takes about a second.
+    pub async fn copy(
         &self,
         address: &str,
-        copies: &CopyAddresses,
-    ) -> Result<(), ClientError> {
-        let body = encode(address, copies)?;
-        let Accepted {} = self.ask(address, Method::POST, "admin/v1/copies", body).await?;
-        Ok(())
+        roster: &Roster,
+        known: Option<u64>,
+    ) -> Result<CopyState, ClientError> {
+        let query = known.map_or_else(String::new, |generation| format!("?after={generation}"));
+        let body = encode(address, roster)?;
+        self.ask(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
     }
 
     /// `GET /membership` of a coordinator: the committed ring document, and where the servers are.

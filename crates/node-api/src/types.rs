@@ -9,7 +9,7 @@ mod tag_migration;
 use std::collections::BTreeMap;
 use std::ops::AddAssign;
 
-pub use copy::{CopyAddresses, CopyState};
+pub use copy::{CopyState, Roster, Standing};
 pub use handoff::Given;
 use handoff::{
     ClusterId, Decisions, Epoch, Handoff, HandoffId, Head, Incarnation, Server, Side, SourceState,

@@ -1,11 +1,12 @@
 //! Shell. Looks at the nodes, plans, acts, and again.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::HandoffId;
-use node_api::{Change, Membership, Peers};
+use node_api::{Change, Membership, Peers, ServerAddresses};
 use ring::{RangeMap, Ring, RingDocument};
 use shell::clock::Clock;
 use shell::rng::{OsRng, Rng};
@@ -83,7 +84,9 @@ impl<S: RingStore> Driver<S> {
         let mut wishes = self.shared.wish.subscribe();
         loop {
             wishes.mark_unchanged();
+            let relaying = relay_addresses(self.directory.clone(), Arc::clone(&self.shared));
             let next = tokio::select! {
+                never = relaying => match never {},
                 // What is cut short is as a crash there.
                 gone = alive.changed() => if gone.is_err() { return } else { continue },
                 next = self.round() => next,
@@ -155,6 +158,18 @@ impl<S: RingStore> Driver<S> {
 
     /// What is wished for, and what the servers say, in this round.
     pub(crate) async fn look(&mut self) {
+        let mut directory = self.directory.clone();
+        directory.mark_unchanged();
+        loop {
+            tokio::select! {
+                () = self.look_once() => return,
+                // No answer may come from where a server was.
+                Ok(()) = directory.changed() => {}
+            }
+        }
+    }
+
+    async fn look_once(&mut self) {
         let addresses = self.directory.borrow_and_update().clone();
         self.shared.wish.send_if_modified(|wish| {
             let before = wish.departing.len();
@@ -163,17 +178,7 @@ impl<S: RingStore> Driver<S> {
         });
         self.wish = self.shared.wish.borrow().clone();
         if let Some(document) = &self.document {
-            self.shared.membership.send_if_modified(|membership| {
-                let before = membership.as_ref();
-                let generation = 1 + before.map_or(0, |one| one.generation);
-                let is_same =
-                    before.is_some_and(|one| one.document == *document && one.servers == addresses);
-                if !is_same {
-                    let (document, servers) = (document.clone(), addresses.clone());
-                    *membership = Some(Arc::new(Membership { generation, document, servers }));
-                }
-                !is_same
-            });
+            publish(&self.shared, document, &addresses);
         }
         let listed = self.document.iter().flat_map(RingDocument::listed);
         let listed = listed.map(|member| member.name.clone());
@@ -343,4 +348,29 @@ impl<S: RingStore> Driver<S> {
 pub(crate) fn assignment_of(document: Option<&RingDocument>) -> RangeMap<String> {
     let ring = document.and_then(|document| Ring::from_document(document).ok());
     ring.map(|ring| ring.assignment()).unwrap_or_default()
+}
+
+/// Routers learn at once where a server is now, while a round may wait for where it was.
+async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> Infallible {
+    while directory.changed().await.is_ok() {
+        let known = shared.membership.borrow().clone();
+        if let Some(known) = known {
+            publish(&shared, &known.document, &directory.borrow_and_update());
+        }
+    }
+    std::future::pending().await
+}
+
+fn publish(shared: &Shared, document: &RingDocument, servers: &BTreeMap<String, ServerAddresses>) {
+    shared.membership.send_if_modified(|membership| {
+        let before = membership.as_ref();
+        let generation = 1 + before.map_or(0, |one| one.generation);
+        let is_same =
+            before.is_some_and(|one| one.document == *document && one.servers == *servers);
+        if !is_same {
+            let (document, servers) = (document.clone(), servers.clone());
+            *membership = Some(Arc::new(Membership { generation, document, servers }));
+        }
+        !is_same
+    });
 }

@@ -8,6 +8,7 @@ mod change;
 mod commit;
 mod config;
 mod coordinator;
+mod copy_group;
 mod count;
 mod driver;
 mod loss;
@@ -31,11 +32,12 @@ pub use action::{Action, Handoff, Plan, Waiting};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
+pub use copy_group::{CopyGroup, CopyPolicy, CopyStep};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{
-    Change, ChangeError, ClusterState, Copies, HandoffProgress, HandoffState, Lost, PairProgress,
-    Preview, PreviewMove, Rebalance, ServerRole, ServerStatus, Status,
+    Change, ChangeError, ClusterState, Copies, HandoffProgress, HandoffState, LastCopy, Lost,
+    PairProgress, Preview, PreviewMove, Rebalance, ServerRole, ServerStatus, Status,
 };
 pub use store::{FileRingStore, RingStore, RingStoreError};
 pub use view::Observed;

@@ -1,6 +1,9 @@
 //! Pure. What people and programs are told about a cluster. Everything has a JSON form.
 
+use std::collections::BTreeMap;
+
 use handoff::{HandoffId, Server};
+use node_api::Standing;
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
 
@@ -84,10 +87,25 @@ pub struct ServerStatus {
 pub struct Copies {
     /// How many there shall be.
     pub wanted: usize,
-    /// How many have everything.
+    /// How many of these vote and keep up.
     pub complete: usize,
-    /// The one that acts as the server, if any does.
+    /// The host of the one that acts as the server, if any does.
     pub leader: Option<String>,
+    /// Each that there is, by its host.
+    pub hosts: BTreeMap<String, Standing>,
+    /// Whether they are complete, where they shall be, and no others are left.
+    pub settled: bool,
+    /// The only one with data that answers, where that cannot lead by itself.
+    pub last: Option<LastCopy>,
+}
+
+/// What a server could go on with if its other copies are lost.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastCopy {
+    /// Where it is.
+    pub host: String,
+    /// Until when it knew a leader, in milliseconds since 1970; unknown after its restart.
+    pub leaderless_since_ms: Option<u64>,
 }
 
 /// What a server is to the ring.

@@ -1,34 +1,55 @@
 //! Shell. What one of several copies of a server answers over HTTP, whether it leads or not.
 
+use std::io;
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use axum::extract::{Query, State};
+use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use node_api::{Accepted, CopyAddresses, CopyState, Secret};
+use node_api::{CopyState, Roster, Secret};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::Deserialize;
-use shell::drain::DrainToken;
-use shell::net::TcpListener;
+use shell::net::{Listening, TcpListener};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use super::answer::{Body, Refused};
-use super::{PATHS, for_those_who_know, metrics_text};
+use super::{for_those_who_know, metrics_text};
 
 /// How long an answer may wait for news.
 const WAIT: Duration = Duration::from_secs(1);
+/// A host has one copy of a server at most.
+const MAX_COPIES: usize = ring::MAX_MEMBERS;
 
 /// What requests are answered from.
 #[derive(Clone)]
 pub(crate) struct CopyApi {
-    pub(crate) state: watch::Receiver<CopyState>,
-    /// Where the copies are that shall belong to the group.
-    pub(crate) addresses: watch::Sender<Vec<String>>,
+    pub(crate) state: watch::Sender<CopyState>,
+    pub(crate) roster: watch::Sender<Roster>,
     pub(crate) metrics: CopyMetrics,
+}
+
+impl CopyApi {
+    pub(crate) fn new(roster: Roster) -> Self {
+        let (state, metrics) = Default::default();
+        Self { state, roster: watch::Sender::new(roster), metrics }
+    }
+
+    /// Goes by this roster, unless it was late.
+    fn take(&self, roster: Roster) -> Result<(), Refused> {
+        if roster.addresses.len().max(roster.wanted.len()) > MAX_COPIES {
+            return Err(Refused::new(400, "too many copies", format!("name at most {MAX_COPIES}")));
+        }
+        self.roster.send_if_modified(|known| {
+            roster.version >= known.version && std::mem::replace(known, roster) != *known
+        });
+        Ok(())
+    }
 }
 
 /// What is counted of a copy.
@@ -36,29 +57,40 @@ pub(crate) struct CopyApi {
 pub(crate) struct CopyMetrics {
     pub(crate) term: Gauge,
     pub(crate) leads: Gauge,
+    pub(crate) leader_changes: Counter,
+    pub(crate) entries: Counter,
     pub(crate) complete: Gauge,
-    pub(crate) filled: Counter,
+    pub(crate) lag: Gauge<f64, AtomicU64>,
+    pub(crate) lease: Gauge<f64, AtomicU64>,
+    pub(crate) filling: Gauge,
+    pub(crate) fill_bytes: Counter,
+    pub(crate) differences: Counter,
 }
 
 impl CopyMetrics {
     /// Has the registry show them.
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let registry = registry.sub_registry_with_prefix("ringkv_copy");
-        let Self { term, leads, complete, filled } = self.clone();
-        registry.register("term", "Grows with each election", term);
-        registry.register("leads", "1 if this copy acts as the server", leads);
-        registry.register("complete", "Copies with every write, as the leader knows", complete);
-        registry.register("filled", "Copies that got all data from this one", filled);
+        let (registry, it) = (registry.sub_registry_with_prefix("ringkv_copy"), self.clone());
+        registry.register("term", "Grows with each election", it.term);
+        registry.register("leads", "1 if this copy acts as the server", it.leads);
+        registry.register("leader_changes", "New leaders that it has seen", it.leader_changes);
+        registry.register("entries", "Entries of the log that it has applied", it.entries);
+        registry.register("complete", "Of a leader: copies that vote and keep up", it.complete);
+        registry.register("lag_seconds", "Of a leader: how far the last voter is behind", it.lag);
+        registry.register("lease_seconds", "Of a leader: what is left of its lease", it.lease);
+        registry.register("filling", "Copies that are getting its files", it.filling);
+        registry.register("fill_bytes", "Bytes of files that it has sent", it.fill_bytes);
+        registry.register("differences", "Copies found with other records", it.differences);
     }
 }
 
-/// Answers for a copy that does not lead, until it is time to finish.
-pub(crate) async fn serve(
-    listener: TcpListener,
+/// Answers for a copy until it is to act as the server.
+pub(crate) async fn serve_follower(
+    listener: Listening,
     api: CopyApi,
     token: Option<Secret>,
-    drain: DrainToken,
-) {
+) -> io::Result<()> {
+    let (listener, mut state) = (TcpListener::from_std(listener)?, api.state.subscribe());
     let mut registry = Registry::default();
     api.metrics.register(&mut registry);
     let registry = Arc::new(registry);
@@ -69,16 +101,19 @@ pub(crate) async fn serve(
     let routes = for_those_who_know(token, routes(api))
         .route("/healthz", get(async || "ok\n"))
         .route("/metrics", get(metrics))
-        .fallback(async || Refused::new(503, "another copy acts as this server", PATHS));
-    node_api::serve(listener, routes, drain).await;
+        .fallback(async || (StatusCode::SERVICE_UNAVAILABLE, "this copy does not lead\n"));
+    // No drain, which would wait for whoever has begun a request.
+    let (_drain, never) = shell::drain::channel();
+    tokio::select! {
+        () = node_api::serve(listener, routes, never) => {}
+        _ = state.wait_for(|state| state.leads) => {}
+    }
+    Ok(())
 }
 
 /// The paths that all copies have.
 pub(super) fn routes<S: Clone + Send + Sync + 'static>(api: CopyApi) -> Router<S> {
-    Router::new()
-        .route("/admin/v1/copy", get(state))
-        .route("/admin/v1/copies", post(addresses))
-        .with_state(api)
+    Router::new().route("/admin/v1/copy", post(exchange)).with_state(api)
 }
 
 #[derive(Deserialize)]
@@ -88,18 +123,31 @@ struct Known {
 }
 
 /// Answers when there are news, or after a while.
-async fn state(State(mut api): State<CopyApi>, Query(known): Query<Known>) -> Json<CopyState> {
-    let news = api.state.wait_for(|state| Some(state.generation) != known.after);
+async fn exchange(
+    State(api): State<CopyApi>,
+    Query(known): Query<Known>,
+    Body(roster): Body<Roster>,
+) -> Result<Json<CopyState>, Refused> {
+    api.take(roster)?;
+    let mut state = api.state.subscribe();
+    let news = state.wait_for(|state| Some(state.generation) != known.after);
     // Without any the asker gets what it has: a sign of life.
     let _ = timeout(WAIT, news).await.is_ok();
-    let state = api.state.borrow().clone();
-    Json(state)
+    Ok(Json(api.state.borrow().clone()))
 }
 
-async fn addresses(
-    State(api): State<CopyApi>,
-    Body(wanted): Body<CopyAddresses>,
-) -> Json<Accepted> {
-    api.addresses.send_replace(wanted.addresses);
-    Json(Accepted {})
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_roster_that_is_late_or_too_long_changes_nothing() {
+        let roster =
+            |version, n| Roster { version, wanted: vec![String::new(); n], ..Roster::default() };
+        let api = CopyApi::new(Roster::default());
+        api.take(roster(2, MAX_COPIES)).unwrap();
+        api.take(roster(1, 1)).unwrap();
+        api.take(roster(3, MAX_COPIES + 1)).unwrap_err();
+        assert_eq!(*api.roster.borrow(), roster(2, MAX_COPIES));
+    }
 }

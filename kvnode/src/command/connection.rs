@@ -1,6 +1,9 @@
 //! Pure. What a node knows of a connection beside what every client says of itself: whether it is
 //! a router's, and which points are refused on it.
 
+use std::cell::Cell;
+use std::time::Duration;
+
 use resp::commands::Id;
 use resp::redis::{Outcome, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
@@ -17,11 +20,13 @@ pub(crate) struct Session {
     pub(crate) is_router: bool,
     /// Points that this router's commands are refused on until it resumes them.
     marks: RangeSet,
+    /// A time by which all commands read so far had arrived; noted only without a lease.
+    pub(crate) arrived: Cell<Option<Duration>>,
 }
 
 impl Session {
     pub(crate) fn new(client: ClientSession) -> Self {
-        Self { client, is_router: false, marks: RangeSet::default() }
+        Self { client, is_router: false, marks: RangeSet::default(), arrived: Cell::new(None) }
     }
 
     pub(crate) const fn protocol(&self) -> Protocol {

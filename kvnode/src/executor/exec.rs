@@ -43,7 +43,7 @@ impl Executor {
         if !session.is_router {
             self.script_texts.resolve_all(&mut commands)?;
         }
-        self.check_admission()?;
+        self.check_admission(session)?;
         let hash = self.key_hash();
         let versions: Vec<_> =
             watched.iter().map(|key| (RecordKey::of(hash, &key.key), key.version)).collect();

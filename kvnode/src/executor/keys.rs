@@ -45,12 +45,12 @@ impl Executor {
     }
 
     /// Before that, nobody knows where keys lie, or another copy may act as this server.
-    pub(super) fn check_admission(&self) -> Result<(), Blocked> {
+    pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
         if let Some(lease) = self.writer.store().lease()
-            && !lease.holds()
+            && let Err(arrived) = lease.check(&session.arrived)
             && !planted::is(Bug::ServeWithoutLease)
         {
-            return Err(Blocked::Unconfirmed(Arc::clone(lease)));
+            return Err(Blocked::Unconfirmed(Arc::clone(lease), arrived));
         }
         match &self.segments.admission {
             Admission::Admitted => Ok(()),

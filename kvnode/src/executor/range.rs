@@ -45,7 +45,7 @@ impl Executor {
         session: &Session,
         piece: &Piece,
     ) -> Result<PieceDone, Blocked> {
-        self.check_admission()?;
+        self.check_admission(session)?;
         let start = piece.range.start();
         let segment =
             check_marked(&self.segments, session.marks(), start).map_err(Blocked::Refused)?;

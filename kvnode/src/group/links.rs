@@ -1,56 +1,63 @@
 //! Shell. Connections between the copies of a server. Each copy connects to all: what it says goes
 //! over its own connections, what it hears comes over those of others.
 
+use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use copies::{CopyId, Message};
-use handoff::ClusterId;
-use node_api::Access;
+use copies::{CopyId, Message, MessageType};
+use node_api::{Access, Secret};
+use shell::blocking::{self, Interrupted};
 use shell::net::{BoundedListener, TcpListener, connect};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, watch};
 use tokio::time::{sleep, timeout};
 
-use super::wire::{Frame, Greeting, Malformed};
-use crate::store::{CopyContent, StoreError};
+use super::wire::{Frame, Malformed, Report};
+use crate::config::{Config, CopiesConfig};
+use crate::store::{CopyDisk, CopyFiles, Seat, Staging, StoreError};
 use crate::transfer::{Link, LinkError};
 
 /// Connections at a time; more would be no copies.
 const MAX_CONNECTIONS: usize = 64;
-/// How long the other side may take to answer a greeting, or to confirm a piece.
-const ANSWER: Duration = Duration::from_secs(5);
-const PIECE_ANSWER: Duration = Duration::from_secs(60);
+/// After so long without a welcome or a report a connection is given up: it may be open on this
+/// side alone.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// The same while files are sent, for which both sides wait for their disks.
+pub(super) const MAX_FILL_SILENCE: Duration = Duration::from_secs(60);
 /// Between two attempts to connect: at first, and at most.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
-/// What the host hears of.
+/// What a copy hears of.
 pub(super) enum Event {
     /// Another copy has said this.
     Said(Message),
-    /// At this place of the list of copies this one answers, and takes frames.
-    Met(usize, CopyId, mpsc::UnboundedSender<Bytes>),
-    /// Nobody answers there any more.
-    Left(usize),
-    /// Another copy wants to fill this one; answered with where that goes, if it may.
-    Fill(Greeting, oneshot::Sender<CopyContent>),
-    /// This copy has what others have, or that came to nothing.
+    /// The same after its files.
+    Staged(Message, Staging),
+    /// On this host that copy answers, and takes frames.
+    Met(String, CopyId, mpsc::UnboundedSender<Bytes>),
+    Reported(String, Report),
+    /// Nobody answers on this host any more.
+    Left(String),
+    /// So many percent of the files for that copy have arrived.
+    Filling(CopyId, u8),
+    /// All of them have, or that came to nothing.
     Filled(CopyId, bool),
-    /// The process is about to end.
+    /// The process is to end.
     Stop,
-    /// It has ended its work: another copy is to lead.
-    HandOver,
+    /// The server has answered its last command.
+    Drained,
 }
 
-/// Who this copy is, for others.
-pub(super) struct Identity {
-    pub(super) copy: CopyId,
-    pub(super) cluster: ClusterId,
-    pub(super) server: String,
-    /// As in a [`Greeting`].
-    pub(super) group: AtomicU64,
-    pub(super) access: Access,
+/// What all connections of a copy share.
+pub(super) struct Links {
+    id: CopyId,
+    pub(super) seat: Seat,
+    access: Access,
+    pub(super) files: CopyFiles,
+    /// Each one goes to all who have connected.
+    pub(super) report: watch::Sender<Report>,
+    events: mpsc::UnboundedSender<Event>,
 }
 
 /// Why a connection is of no more use.
@@ -60,208 +67,180 @@ pub(super) enum Broken {
     Link(#[from] LinkError),
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("it refuses this copy: {0}")]
+    #[error("it refuses: {0}")]
     Refused(String),
     #[error("it does not answer in time")]
     Silent,
-    #[error("what is to be copied: {0}")]
-    Store(#[from] StoreError),
-    #[error("it says what does not fit")]
-    Unexpected,
+    #[error(transparent)]
+    Read(#[from] StoreError),
+    #[error(transparent)]
+    Write(#[from] io::Error),
+    #[error(transparent)]
+    Interrupted(#[from] Interrupted),
 }
 
-impl Identity {
-    async fn greet(&self, address: &str, fills_in: u64) -> Result<(Link, CopyId), Broken> {
-        let greeting = async {
-            let mut link = Link::new(connect(address).await.map_err(LinkError::from)?);
-            let token = self.access.token.clone();
-            let greeting = Greeting { fills_in, ..self.greeting() };
-            link.send(Frame::Greeting(greeting, token).encode());
-            match Frame::decode(link.next().await?)? {
-                Frame::Welcome(copy) => Ok((link, copy)),
-                Frame::Refused(why) => Err(Broken::Refused(why)),
-                _ => Err(Broken::Unexpected),
-            }
-        };
-        timeout(ANSWER, greeting).await.unwrap_or(Err(Broken::Silent))
+impl Links {
+    pub(super) fn new(
+        config: &Config,
+        copies: &CopiesConfig,
+        disk: &CopyDisk,
+        events: mpsc::UnboundedSender<Event>,
+    ) -> Self {
+        let (seat, access) = (copies.seat.clone(), config.access.clone());
+        Self {
+            id: disk.id(),
+            seat,
+            access,
+            files: disk.files(),
+            report: watch::Sender::default(),
+            events,
+        }
     }
 
-    fn greeting(&self) -> Greeting {
-        let group = self.group.load(Ordering::Relaxed);
-        Greeting { cluster: self.cluster, server: self.server.clone(), group, fills_in: 0 }
+    pub(super) fn tell(&self, event: Event) {
+        // The receiver lives as long as the process.
+        let _ = self.events.send(event);
     }
 
-    /// Who greets, if it may talk to this copy.
-    fn check(&self, frame: Frame) -> Result<Greeting, String> {
-        let Frame::Greeting(greeting, token) = frame else {
-            return Err("a greeting comes first".to_owned());
-        };
-        if !self.access.admits(token.as_ref().map(node_api::Secret::reveal)) {
-            return Err("it asks for another token; give all the same --token-file".to_owned());
+    /// Connects to the copy of a host.
+    pub(super) async fn greet(&self, host: &str, address: &str) -> Result<(Link, CopyId), Broken> {
+        let stream = timeout(MAX_SILENCE, connect(address)).await.map_err(|_| Broken::Silent)?;
+        let mut link = Link::new(stream.map_err(LinkError::from)?);
+        let meant = Seat { group: self.seat.group, host: host.to_owned() };
+        link.send(Frame::Greeting(meant, self.access.token.clone()).encode());
+        match next(&mut link, MAX_SILENCE).await? {
+            Frame::Welcome(copy) => Ok((link, copy)),
+            _ => Err(Malformed.into()),
         }
-        let own = self.greeting();
-        if (greeting.cluster, &greeting.server) != (own.cluster, &own.server) {
-            return Err(format!("this is a copy of {} in cluster {}", own.server, own.cluster));
-        }
-        if own.group != greeting.group && own.group != 0 && greeting.group != 0 {
-            let text = "their data are of different origin; remove the directory of the wrong one, \
-                        and it is filled again";
-            return Err(text.to_owned());
-        }
-        Ok(greeting)
     }
-}
 
-/// Keeps a connection to the copy at this place.
-pub(super) async fn keep(
-    identity: Arc<Identity>,
-    place: usize,
-    address: String,
-    events: mpsc::UnboundedSender<Event>,
-) {
-    let (mut pause, mut is_told) = (BACKOFF.0, false);
-    loop {
-        match identity.greet(&address, 0).await {
-            Ok((mut link, copy)) => {
-                (pause, is_told) = (BACKOFF.0, false);
-                let _ = events.send(Event::Met(place, copy, link.sender()));
-                // Nothing comes but the end.
-                while link.next().await.is_ok() {}
-                if events.send(Event::Left(place)).is_err() {
-                    return;
+    /// Keeps a connection to the copy of a host.
+    pub(super) async fn keep(self: Arc<Self>, host: String, address: String) {
+        let (mut pause, mut is_told) = (BACKOFF.0, false);
+        loop {
+            match self.greet(&host, &address).await {
+                Ok((mut link, copy)) => {
+                    (pause, is_told) = (BACKOFF.0, false);
+                    self.tell(Event::Met(host.clone(), copy, link.sender()));
+                    while let Ok(Frame::Report(report)) = next(&mut link, MAX_SILENCE).await {
+                        self.tell(Event::Reported(host.clone(), report));
+                    }
+                    self.tell(Event::Left(host.clone()));
                 }
+                Err(error @ (Broken::Refused(_) | Broken::Malformed(_))) if !is_told => {
+                    is_told = true;
+                    tracing::warn!(host, address, %error, "another copy cannot be used");
+                }
+                // A copy that is away for a moment is nothing to tell.
+                Err(_) => {}
             }
-            // A copy that is away for a moment is nothing to tell.
-            Err(error @ (Broken::Refused(_) | Broken::Malformed(_))) if !is_told => {
-                is_told = true;
-                tracing::warn!(address, %error, "another copy cannot be used");
-            }
-            Err(_) => {}
+            sleep(pause).await;
+            pause = (pause * 2).min(BACKOFF.1);
         }
-        sleep(pause).await;
-        pause = (pause * 2).min(BACKOFF.1);
     }
-}
 
-/// Hears what other copies say.
-pub(super) async fn listen(
-    identity: Arc<Identity>,
-    listener: TcpListener,
-    events: mpsc::UnboundedSender<Event>,
-) {
-    let mut listener = BoundedListener::new(listener, "copies", MAX_CONNECTIONS);
-    loop {
-        let (stream, slot) = listener.accept().await;
-        let (identity, events) = (Arc::clone(&identity), events.clone());
-        tokio::spawn(async move {
-            if let Err(error) = hear(&identity, Link::new(stream), &events).await {
-                tracing::debug!(%error, "a connection of another copy ended");
-            }
-            drop(slot);
-        });
+    /// Hears what other copies say.
+    pub(super) async fn listen(self: Arc<Self>, listener: TcpListener) {
+        let mut listener = BoundedListener::new(listener, "copies", MAX_CONNECTIONS);
+        loop {
+            let (stream, slot) = listener.accept().await;
+            let (links, mut link) = (Arc::clone(&self), Link::new(stream));
+            tokio::spawn(async move {
+                if let Err(error) = links.hear(&mut link).await {
+                    tracing::debug!(%error, "a connection of another copy ended");
+                    link.send(Frame::Refused(error.to_string()).encode());
+                }
+                drop(slot);
+            });
+        }
     }
-}
 
-async fn hear(
-    identity: &Identity,
-    mut link: Link,
-    events: &mpsc::UnboundedSender<Event>,
-) -> Result<(), Broken> {
-    let greeting = timeout(ANSWER, link.next()).await.map_err(|_| Broken::Silent)??;
-    let greeting = match identity.check(Frame::decode(greeting)?) {
-        Ok(greeting) => greeting,
-        Err(why) => {
-            link.send(Frame::Refused(why).encode());
+    async fn hear(&self, link: &mut Link) -> Result<(), Broken> {
+        if let Err(why) = admit(&next(link, MAX_SILENCE).await?, &self.seat, &self.access) {
+            link.send(Frame::Refused(why.to_owned()).encode());
             return Ok(());
         }
-    };
-    link.send(Frame::Welcome(identity.copy).encode());
-    link.expect_records();
-    let mut filled = None;
-    loop {
-        match Frame::decode(link.next().await?)? {
-            Frame::Said(message) => {
-                let _ = events.send(Event::Said(message));
-                if filled.is_some() {
-                    link.send(Frame::Taken.encode());
+        link.send(Frame::Welcome(self.id).encode());
+        link.expect_records();
+        let mut report = self.report.subscribe();
+        report.mark_changed();
+        loop {
+            let frame = tokio::select! {
+                frame = link.next() => Frame::decode(frame?)?,
+                Ok(()) = report.changed() => {
+                    link.send(Frame::Report(*report.borrow_and_update()).encode());
+                    continue;
                 }
+            };
+            match frame {
+                Frame::Said(message) if message.msg_type != MessageType::MsgSnapshot => {
+                    self.tell(Event::Said(message));
+                }
+                Frame::Offer(n_bytes) => return self.take_files(link, n_bytes).await,
+                _ => return Err(Malformed.into()),
             }
-            Frame::Piece(piece) => {
-                let content: CopyContent = match filled.take() {
-                    Some(content) => content,
-                    None => {
-                        let (answer, content) = oneshot::channel();
-                        let _ = events.send(Event::Fill(greeting.clone(), answer));
-                        content.await.map_err(|_| Broken::Unexpected)?
-                    }
-                };
-                filled = Some(content.clone());
-                let added = shell::blocking::run(move || content.add(piece)).await;
-                added.map_err(|_| Broken::Unexpected)??;
-                link.send(Frame::Taken.encode());
-            }
-            _ => return Err(Broken::Unexpected),
         }
     }
+
+    async fn take_files(&self, link: &mut Link, n_bytes: u64) -> Result<(), Broken> {
+        let files = self.files.clone();
+        let mut staging = blocking::run(move || files.stage(n_bytes)).await??;
+        let message = loop {
+            link.send(Frame::Taken.encode());
+            match next(link, MAX_FILL_SILENCE).await? {
+                Frame::Piece(piece) => {
+                    staging = blocking::run(move || staging.add(piece).map(|()| staging)).await??;
+                }
+                Frame::Said(message) => break message,
+                _ => return Err(Malformed.into()),
+            }
+        };
+        let staging = blocking::run(move || staging.finish().map(|()| staging)).await??;
+        self.tell(Event::Staged(message, staging));
+        Ok(())
+    }
 }
 
-/// Gives another copy all that this one has, then the message that says what that is.
-pub(super) async fn fill(
-    identity: &Identity,
-    address: &str,
-    content: CopyContent,
-    tables: Message,
-) -> Result<(), Broken> {
-    let (mut link, copy) = identity.greet(address, tables.term).await?;
-    if copy != tables.to {
-        return Err(Broken::Refused("it is another copy by now".to_owned()));
+/// The next frame, if it comes in time and is no refusal.
+pub(super) async fn next(link: &mut Link, within: Duration) -> Result<Frame, Broken> {
+    match Frame::decode(timeout(within, link.next()).await.map_err(|_| Broken::Silent)??)? {
+        Frame::Refused(why) => Err(Broken::Refused(why)),
+        frame => Ok(frame),
     }
-    let mut pieces = content.pieces();
-    loop {
-        let read = shell::blocking::run(move || (pieces.next(), pieces)).await;
-        let (piece, rest) = read.map_err(|_| Broken::Unexpected)?;
-        pieces = rest;
-        let Some(piece) = piece else { break };
-        confirm(&mut link, &Frame::Piece(piece?)).await?;
-    }
-    confirm(&mut link, &Frame::Said(tables)).await
 }
 
-async fn confirm(link: &mut Link, frame: &Frame) -> Result<(), Broken> {
-    link.send(frame.encode());
-    let answer = timeout(PIECE_ANSWER, link.next()).await.map_err(|_| Broken::Silent)??;
-    if Frame::decode(answer)? == Frame::Taken { Ok(()) } else { Err(Broken::Unexpected) }
+/// Whether who sends this first may talk to the copy of this seat.
+fn admit(first: &Frame, seat: &Seat, access: &Access) -> Result<(), &'static str> {
+    match first {
+        Frame::Greeting(_, token) if !access.admits(token.as_ref().map(Secret::reveal)) => {
+            Err("it asks for another token; give all the same --token-file")
+        }
+        Frame::Greeting(meant, _) if meant == seat => Ok(()),
+        Frame::Greeting(..) => Err("the copy of another server or host has this address"),
+        _ => Err("a greeting comes first"),
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use node_api::Secret;
-
     use super::*;
 
     #[test]
     fn copies_of_others_are_refused_with_a_reason() {
-        let token = |text: &str| Secret::new(text.as_bytes()).expect("a token");
-        let access = Access { token: Some(token("t0ken")), ..Access::default() };
-        let (cluster, server) = (ClusterId(7), "kv-0".to_owned());
-        let identity = Identity { copy: 1, cluster, server, group: 5.into(), access };
-        let check = |greeting: Greeting, given: &str| {
-            identity.check(Frame::Greeting(greeting, Some(token(given))))
-        };
-        let own = identity.greeting();
-        let new = Greeting { group: 0, ..own.clone() };
-        for greeting in [own.clone(), new] {
-            assert_eq!(check(greeting.clone(), "t0ken"), Ok(greeting));
-        }
-        for (greeting, given, why) in [
-            (own.clone(), "other", "--token-file"),
-            (Greeting { cluster: ClusterId(8), ..own.clone() }, "t0ken", "a copy of kv-0 in"),
-            (Greeting { server: "kv-1".to_owned(), ..own.clone() }, "t0ken", "a copy of kv-0 in"),
-            (Greeting { group: 6, ..own }, "t0ken", "remove the directory"),
+        let token = |text: &str| Some(Secret::new(text.as_bytes()).expect("a token"));
+        let access = Access { token: token("t0ken"), ..Access::default() };
+        let seat = |group, host: &str| Seat { group, host: host.to_owned() };
+        let admit = |frame| admit(&frame, &seat(5, "kv-0"), &access);
+        assert_eq!(admit(Frame::Greeting(seat(5, "kv-0"), token("t0ken"))), Ok(()));
+        for (frame, why) in [
+            (Frame::Greeting(seat(5, "kv-0"), token("other")), "--token-file"),
+            (Frame::Greeting(seat(5, "kv-0"), None), "--token-file"),
+            (Frame::Greeting(seat(6, "kv-0"), token("t0ken")), "another server or host"),
+            (Frame::Greeting(seat(5, "kv-1"), token("t0ken")), "another server or host"),
+            (Frame::Taken, "a greeting"),
         ] {
-            let refused = check(greeting, given).expect_err(why);
+            let refused = admit(frame).expect_err(why);
             assert!(refused.contains(why), "{refused}");
         }
-        assert!(identity.check(Frame::Taken).is_err());
     }
 }

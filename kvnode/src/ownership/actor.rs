@@ -4,6 +4,7 @@
 mod changes;
 mod trimming;
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -172,9 +173,11 @@ impl Actor {
             self.persist().await;
         }
         let batch = self.publish().await;
-        if let Some(lease) = self.env.store.lease() {
+        if let Some(lease) = self.env.store.lease()
+            && let Err(arrived) = lease.check(&Cell::default())
+        {
             // Else another copy may have decided otherwise by now.
-            lease.wait().await;
+            lease.wait(arrived).await;
         }
         for action in std::mem::take(&mut self.after) {
             action(self, batch);

@@ -61,6 +61,7 @@ pub(crate) enum VolumeError {
 #[derive(Debug)]
 pub(crate) struct VolumeLock {
     _file: File,
+    path: PathBuf,
 }
 
 impl VolumeLock {
@@ -68,6 +69,11 @@ impl VolumeLock {
     /// another process holds it.
     pub(crate) fn take(dir: &Path) -> Result<Self, VolumeError> {
         Self::take_within(dir, LOCK_WAIT)
+    }
+
+    /// For a directory in which nothing is left to guard. Where that fails an empty file stays.
+    pub(crate) fn remove_file(&self) {
+        let _ = fs::remove_file(&self.path);
     }
 
     fn take_within(dir: &Path, wait: Duration) -> Result<Self, VolumeError> {
@@ -79,7 +85,7 @@ impl VolumeLock {
         let begun = Instant::now();
         loop {
             match file.try_lock() {
-                Ok(()) => return Ok(Self { _file: file }),
+                Ok(()) => return Ok(Self { _file: file, path }),
                 Err(TryLockError::WouldBlock) if begun.elapsed() < wait => {
                     thread::sleep(LOCK_RETRY);
                 }

@@ -145,7 +145,7 @@ impl Connection {
                 }
                 n_read = exchange(&mut self.stream, input, wants_input, &mut self.output, released),
                     if wants_input || has_ready => {
-                    self.is_closing |= n_read? == Some(0);
+                    n_read?.into_iter().for_each(|n_bytes| self.has_read(n_bytes));
                 }
                 () = wait_held(&self.thread, self.held.as_ref(), &mut self.changed),
                     if self.held.is_some() => self.retry_held().await,
@@ -164,7 +164,7 @@ impl Connection {
     /// router when the router closes it.
     fn begin_drain(&mut self) {
         self.is_draining = true;
-        if self.held.take().is_some() {
+        if self.held.take_if(|held| ends_with_drain(&held.hold)).is_some() {
             self.answer(&Reply::Error(STOPPING.into()), 0);
         }
         if self.session.is_router {
@@ -219,9 +219,14 @@ impl Connection {
     async fn read(&mut self) -> io::Result<()> {
         let mut read = pin!(self.stream.read_buf(make_room(&self.decoder, &mut self.input)));
         if let Poll::Ready(n_read) = poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx))).await {
-            self.is_closing |= n_read? == 0;
+            self.has_read(n_read?);
         }
         Ok(())
+    }
+
+    fn has_read(&mut self, n_bytes: usize) {
+        self.is_closing |= n_bytes == 0;
+        self.session.arrived.set(None);
     }
 
     /// Writes what may go out, as far as the client takes it.
@@ -315,7 +320,7 @@ impl Connection {
                 // Nothing behind QUIT is read, so what the decoder keeps of it does not matter.
                 self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
             }
-            Verdict::Hold(_) if self.is_draining => {
+            Verdict::Hold(hold) if self.is_draining && ends_with_drain(&hold) => {
                 self.answer(&Reply::Error(STOPPING.into()), 0);
             }
             Verdict::Hold(hold) => {
@@ -364,6 +369,11 @@ impl Connection {
         let view = view.unwrap_or_else(|| self.view.borrow().json.clone());
         self.answer(&Reply::Bulk(view), 0);
     }
+}
+
+/// Without leases every command waits a moment for the other copies: no reason to fail it.
+const fn ends_with_drain(hold: &Hold) -> bool {
+    !matches!(hold, Hold::Lease(..))
 }
 
 /// Room for the next read.

@@ -111,7 +111,7 @@ impl DataThread {
                         drained.await;
                     }
                 }
-                Hold::Lease(lease) => lease.wait().await,
+                Hold::Lease(lease, arrived) => lease.wait(*arrived).await,
                 Hold::Backlog => {
                     let mut released = self.released.clone();
                     released.mark_unchanged();

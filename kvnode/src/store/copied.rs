@@ -4,10 +4,18 @@
 //! Journals are the common log. A directory of one copy becomes the first of several, which has its
 //! data; others begin empty, and get theirs from the copy that leads.
 
+mod audit;
+mod directory;
 mod disk;
 mod engine;
 mod entries;
+mod files;
+mod read_watch;
 mod remembered;
 
-pub(crate) use disk::{CopyContent, CopyDisk, is_copy_with_data};
-pub(crate) use engine::Proposal;
+pub(crate) use audit::Digest;
+pub(crate) use directory::{Holds, discard as discard_copy, holds};
+pub(crate) use disk::CopyDisk;
+pub(crate) use engine::{CopiedEngine, Proposal};
+pub(crate) use files::CopyFiles;
+pub use remembered::Seat;

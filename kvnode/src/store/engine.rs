@@ -3,6 +3,7 @@
 //! [`DiskEngine`] keeps a journal and memtables of its own, and writes them out as the sorted
 //! tables of lsm-tree (docs/adr/0007-storage-engine.md).
 
+mod checkpoint;
 mod disk;
 mod frame;
 mod journal;
@@ -28,6 +29,7 @@ use bytes::Bytes;
 
 use super::error::StoreError;
 use super::lease::Lease;
+pub(crate) use checkpoint::{Checkpoint, Piece, Staging};
 pub(super) use disk::{DiskEngine, Logged};
 pub(super) use frame::{Position, decode_changes, encode_changes};
 pub(super) use journal::Place;

@@ -28,6 +28,13 @@ pub enum OpenError {
         .0.display()
     )]
     Copied(PathBuf),
+    /// It is not the copy that belongs there.
+    #[error(
+        "{} holds {found}; nothing was changed in it; put the right directory there, or remove it, \
+         and the other copies fill a new one",
+        path.display()
+    )]
+    Misplaced { path: PathBuf, found: String },
     /// Another process has it open.
     #[error("{} is in use by another process; stop that one first", .0.display())]
     Locked(PathBuf),

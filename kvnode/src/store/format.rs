@@ -56,13 +56,6 @@ pub(super) struct Prepared {
     pub(super) is_newest: bool,
 }
 
-impl Prepared {
-    /// Whether there is a store already.
-    pub(super) const fn holds_store(self) -> bool {
-        !self.tables.is_empty()
-    }
-}
-
 const EMPTY: Prepared = Prepared { tables: &[], is_newest: false };
 
 /// Looks at the directory, and makes it where it does not exist.
@@ -103,10 +96,9 @@ pub(super) fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> 
         .map_err(|source| OpenError::from_io(dir, source))
 }
 
-/// Whether a store for this use was made there.
-pub(super) fn is_finished(dir: &Path, use_as: Use) -> bool {
-    let found = fs::read(dir.join(FORMAT_FILE)).ok();
-    found.is_some_and(|format| check_format(dir, &format, use_as).is_ok())
+/// Whether a store was made there.
+pub(super) fn is_finished(dir: &Path) -> bool {
+    dir.join(FORMAT_FILE).exists()
 }
 
 /// The store whose file says this.

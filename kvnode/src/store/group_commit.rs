@@ -10,6 +10,9 @@ use tokio::time::Instant;
 
 /// The most that a commit waits; half as long as the last one took where that is less.
 const MAX_WAIT: Duration = Duration::from_millis(1);
+/// So many times as long where a server has several copies: each commit costs an fsync at all of
+/// them, and messages there and back.
+const COPIES_FACTOR: u32 = 4;
 
 /// What the next commit waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,8 +24,14 @@ pub(super) struct GroupCommit {
 impl GroupCommit {
     /// After a commit that took so long, when so many writes were under way. One write was that of
     /// a lone client, who has nobody to wait for.
-    pub(super) fn after(n_writes: usize, took: Duration, now: Instant) -> Option<Self> {
-        (n_writes > 1).then(|| Self { n_writes, until: now + (took / 2).min(MAX_WAIT) })
+    pub(super) fn after(
+        n_writes: usize,
+        took: Duration,
+        has_copies: bool,
+        now: Instant,
+    ) -> Option<Self> {
+        let wait = (took / 2).min(MAX_WAIT) * if has_copies { COPIES_FACTOR } else { 1 };
+        (n_writes > 1).then(|| Self { n_writes, until: now + wait })
     }
 
     /// How long to wait still where so many are queued; `None` when it is over.

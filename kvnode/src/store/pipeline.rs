@@ -340,7 +340,7 @@ impl Pipeline {
             let n_writes = n_writes(batches) + n_writes(&queue.batches);
             // What did not fit into this one makes the next one large enough.
             queue.group = n_covered
-                .and_then(|_| GroupCommit::after(n_writes, now.duration_since(began), now));
+                .and_then(|_| GroupCommit::after(n_writes, now - began, self.lease.is_some(), now));
             drop(queue);
             self.synced(last, n_covered);
         }

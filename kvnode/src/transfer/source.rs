@@ -200,10 +200,14 @@ impl Driver {
         }
     }
 
+    /// Where the target is now.
+    fn address(&self) -> Option<String> {
+        self.context.peers.borrow().addresses.get(&self.terms.peer.name).cloned()
+    }
+
     async fn connect(&self) -> anyhow::Result<Link> {
         let peer = &self.terms.peer.name;
-        let address = self.context.peers.borrow().addresses.get(peer).cloned();
-        let address = address.with_context(|| format!("no address of {peer} is known"))?;
+        let address = self.address().with_context(|| format!("no address of {peer} is known"))?;
         let cause = match timeout(CONNECT_TIMEOUT, connect(&address)).await {
             Ok(Ok(stream)) => return Ok(Link::new(stream)),
             Ok(Err(error)) => error.to_string(),

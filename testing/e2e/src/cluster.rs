@@ -142,7 +142,7 @@ impl LocalCluster {
     /// The cluster does not answer.
     pub async fn first_server(&self) -> anyhow::Result<String> {
         let status = self.status().await?;
-        Ok(status.servers.first().context("there is no server")?.address.clone())
+        status.servers.into_iter().find_map(|server| server.address).context("there is no server")
     }
 
     /// Waits until a condition on the state holds, and returns that state.
@@ -208,7 +208,7 @@ impl LocalCluster {
     pub fn running_servers(&self) -> anyhow::Result<Vec<String>> {
         let processes = self.processes()?;
         let nodes = processes.iter().filter(|process| process.is("node", ""));
-        let mut names: Vec<_> = nodes.filter_map(Process::server).map(ToOwned::to_owned).collect();
+        let mut names: Vec<_> = nodes.filter_map(Process::server).collect();
         names.sort();
         Ok(names)
     }

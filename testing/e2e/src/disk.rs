@@ -76,14 +76,17 @@ impl Disk {
 /// The power goes by ext4's own shutdown without a flush of its log: from then on nothing reaches
 /// the device any more, neither data nor journal. What the kernel had written before stays, so this
 /// is a disk without a volatile cache of its own.
-pub(crate) struct PoweredDisk {
+pub struct PoweredDisk {
     image: PathBuf,
     place: MountPoint,
 }
 
 impl PoweredDisk {
     /// Makes and mounts one; `Err` inside is why that is not possible here.
-    pub(crate) fn make(directory: &Path, name: &str) -> anyhow::Result<Result<Self, String>> {
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn make(directory: &Path, name: &str) -> anyhow::Result<Result<Self, String>> {
         let image = directory.join(format!("{name}.ext4"));
         let path = directory.join(format!("{name}.mount"));
         File::create(&image)?.set_len(IMAGE_BYTES)?;
@@ -95,13 +98,26 @@ impl PoweredDisk {
     }
 
     /// Where it is mounted.
-    pub(crate) fn path(&self) -> &Path {
+    #[must_use]
+    pub fn path(&self) -> &Path {
         &self.place.0
     }
 
     /// Takes its power away.
-    pub(crate) fn cut_power(&self) -> anyhow::Result<()> {
+    ///
+    /// # Errors
+    /// It is not mounted.
+    pub fn cut_power(&self) -> anyhow::Result<()> {
         output_of(Command::new("perl").args(["-e", SHUTDOWN]).arg(self.path())).map(drop)
+    }
+
+    /// Has every write wait, for as long as the answer lives.
+    ///
+    /// # Errors
+    /// It is not mounted.
+    pub fn freeze(&self) -> anyhow::Result<Frozen<'_>> {
+        output_of(Command::new("fsfreeze").arg("--freeze").arg(self.path()))?;
+        Ok(Frozen(self))
     }
 
     /// Takes the dead file system away and mounts what is on the device, as after a reboot.
@@ -121,6 +137,16 @@ impl PoweredDisk {
     fn mount(&self) -> anyhow::Result<()> {
         output_of(Command::new("mount").args(["-o", "loop"]).arg(&self.image).arg(self.path()))
             .map(drop)
+    }
+}
+
+/// A disk that hangs.
+pub struct Frozen<'a>(&'a PoweredDisk);
+
+impl Drop for Frozen<'_> {
+    fn drop(&mut self) {
+        // Whoever waits for the disk afterwards says so.
+        let _ = Command::new("fsfreeze").arg("--unfreeze").arg(self.0.path()).output();
     }
 }
 

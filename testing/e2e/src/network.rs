@@ -24,6 +24,7 @@ use serde::Deserialize;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 
+use crate::process::copy_name;
 use connection::Ends;
 use lookup::Lookup;
 pub use rules::Party;
@@ -139,17 +140,18 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
         name: String,
         /// By what they are for.
         ports: BTreeMap<String, u16>,
-        /// The same of each copy, where there are several.
         #[serde(default)]
-        copies: Vec<BTreeMap<String, u16>>,
+        group: Group,
+    }
+    #[derive(Default, Deserialize)]
+    struct Group {
+        /// The ports of each, by its host.
+        copies: BTreeMap<String, BTreeMap<String, u16>>,
     }
     let file: ClusterFile = serde_json::from_slice(json).unwrap_or_default();
-    let of = |Server { name, ports, copies }: Server| {
+    let of = |Server { name, ports, group }: Server| {
         let own = [(name.clone(), ports)];
-        let others = copies.into_iter().enumerate().map(|(index, ports)| match index {
-            0 => (name.clone(), ports),
-            _ => (format!("{name}@{}", index + 1), ports),
-        });
+        let others = group.copies.into_iter().map(|(host, ports)| (copy_name(&name, &host), ports));
         let all: Vec<_> = own.into_iter().chain(others).collect();
         all.into_iter().flat_map(|(name, ports)| {
             ports.into_values().map(move |port| (port, Party::Server(name.clone())))

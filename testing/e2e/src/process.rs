@@ -33,12 +33,13 @@ impl Process {
     /// Whether it has this role and, unless empty, this name.
     pub(crate) fn is(&self, role: &str, name: &str) -> bool {
         self.arguments.get(1).is_some_and(|first| first == role)
-            && (name.is_empty() || self.server() == Some(name))
+            && (name.is_empty() || self.server().as_deref() == Some(name))
     }
 
-    /// The server that it is, or the copy of one, as its directory is called.
-    pub(crate) fn server(&self) -> Option<&str> {
-        Path::new(self.option("--data")?).file_name()?.to_str()
+    /// The server that it is, or the copy of one.
+    pub(crate) fn server(&self) -> Option<String> {
+        let server = self.option("--name")?;
+        Some(copy_name(server, self.option("--host").unwrap_or(server)))
     }
 
     /// The value of an option, as `--name value` or `--name=value`.
@@ -59,6 +60,12 @@ impl Process {
         let stat = stat(Path::new(&format!("/proc/{}", self.id)));
         stat.is_some_and(|(state, _)| state != 'Z')
     }
+}
+
+/// What the copy of a server on a host is called.
+#[must_use]
+pub fn copy_name(server: &str, host: &str) -> String {
+    if server == host { server.to_owned() } else { format!("{server}@{host}") }
 }
 
 /// Whether there is such a program; says so if not, with the package of Debian that has it, or

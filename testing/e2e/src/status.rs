@@ -1,5 +1,7 @@
 //! Pure. What `GET /status` answers, read as a stranger would read it.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 /// The state of a cluster.
@@ -66,7 +68,9 @@ pub struct Server {
     /// Its name.
     pub name: String,
     /// Where it speaks RESP, `host:port`.
-    pub address: String,
+    pub address: Option<String>,
+    /// `member`, `joining`, `leaving` or `retired`.
+    pub role: String,
     /// Whether it serves.
     pub ready: bool,
     /// Where it has several.
@@ -79,8 +83,12 @@ pub struct Server {
 pub struct Copies {
     /// How many have everything.
     pub complete: u16,
-    /// The one that acts as the server.
+    /// The host of the one that acts as the server.
     pub leader: Option<String>,
+    /// How each stands, by its host.
+    pub hosts: BTreeMap<String, serde_json::Value>,
+    /// Whether they are as they shall be.
+    pub settled: bool,
 }
 
 /// A change of the ring that is going on.
@@ -108,12 +116,15 @@ pub struct Handoff {
 }
 
 impl Status {
-    /// Whether nothing moves and every server of `count` serves.
+    /// Whether nothing moves and every server of `count` serves, with all its copies.
     #[must_use]
     pub fn is_settled(&self, count: usize) -> bool {
         self.rebalance.is_none()
             && self.servers.len() == count
-            && self.servers.iter().all(|server| server.ready)
+            && self
+                .servers
+                .iter()
+                .all(|server| server.ready && server.copies.as_ref().is_none_or(|it| it.settled))
     }
 
     /// The names of the servers, in order.

@@ -82,6 +82,9 @@ impl Campaign {
             };
             let result = round::run(&mut stage, &self.options, &round).await;
             let story = stage.story.text();
+            if self.options.verbose {
+                println!("{story}");
+            }
             self.summary.rounds += 1;
             self.summary.seconds = self.began.elapsed().as_secs();
             self.summary.connections = injector.network.connections();
@@ -107,13 +110,18 @@ impl Campaign {
         .bytes_per_second(life.bytes_per_second);
         options.more.push(format!("--reached-at={REACHED_AT}"));
         options.more.push(format!("--copies={}", self.options.copies));
+        options.more.extend(self.options.no_leases.then(|| "--no-leases".to_owned()));
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
-        if nemeses.contains(&Nemesis::FullDisk) {
+        let gets_full = nemeses.contains(&Nemesis::FullDisk);
+        if gets_full || self.options.in_memory {
             let place = home.join("disk");
             fs::create_dir(&place)?;
             disk = Disk::mount(&place, inject::DISK_SIZE);
-            ensure!(disk.is_some(), "only root can mount a small disk; leave full-disk out");
+            ensure!(
+                disk.is_some() || !gets_full,
+                "only root can mount a small disk; leave full-disk out"
+            );
             cluster.data = place.join("data");
         }
         let coordinator = cluster.coordinator.rsplit(':').next().unwrap_or_default().parse()?;

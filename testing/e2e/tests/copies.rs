@@ -1,80 +1,236 @@
-//! Servers with three copies, each of which may end as it likes.
+//! Servers with three copies: hosts that stay away, disks that fail, and the way from one copy and
+//! back. Kills, pauses and cuts by the hundred are in the torture.
 
 use std::fs;
-use std::time::Duration;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+use std::process::Command;
 
 use anyhow::{Context, ensure};
-use e2e::clients::{Clients, Plan, finish, read_all, start_filled};
-use e2e::cluster::{LocalCluster, Options};
+use e2e::clients::{Clients, Plan, finish, start_filled, write_all};
+use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN, binary};
+use e2e::disk::{Disk, PoweredDisk};
+use e2e::history::History;
 use e2e::network::Party;
-use e2e::process::{Signal, send};
-use e2e::scenario;
+use e2e::process::{Signal, copy_name, freeze, send};
 use e2e::status::{Copies, Status};
+use e2e::{http, inventory, scenario, wait};
 use serde_json::{Value, json};
+use stages::processes::output_of;
 
-const PLAN: Plan = Plan::registers(3_000, 100);
-const COMPLETE_WITHIN: Duration = Duration::from_secs(60);
-
-#[test]
-fn no_client_notices_that_the_leaders_are_stopped() -> anyhow::Result<()> {
-    scenario(end_leaders("always", Signal::TERM))
-}
+const PLAN: Plan = Plan::registers(2_000, 100);
 
 #[test]
-fn leaders_may_be_killed_and_lose_their_disks() -> anyhow::Result<()> {
-    scenario(end_leaders("everysec", Signal::KILL))
-}
-
-/// Of servers that get their copies while clients work, and are left with one again.
-async fn end_leaders(durability: &'static str, signal: Signal) -> anyhow::Result<()> {
-    let alone = Options { durability, ..Options::nodes(2) };
-    let (mut cluster, mut history) = start_filled(alone, PLAN).await?;
-    let clients = Clients::start(PLAN, &cluster.resp, &history);
-    cluster.change("/copies", json!({ "copies": 3 })).await?;
-    for server in ["kv-0", "kv-1"] {
-        let leader = leader(&complete(&cluster, server, None).await?, server)?;
-        send(cluster.process_of(&Party::Server(leader.clone()))?, signal)?;
-        if signal == Signal::KILL {
-            fs::remove_dir_all(cluster.data.join(&leader))?;
+fn no_client_notices_new_copies_stopped_leaders_or_the_way_back() -> anyhow::Result<()> {
+    scenario(async {
+        let alone = Options { durability: "always", ..Options::nodes(3) };
+        let (mut cluster, mut history) = start_filled(alone, PLAN).await?;
+        let clients = Clients::start(PLAN, &cluster.resp, &history);
+        cluster.change("/copies", json!({ "copies": 3 })).await?;
+        for server in ["kv-0", "kv-1"] {
+            cluster.wait_settled(3).await?;
+            send(process(&cluster, server, server)?, Signal::TERM)?;
+            wait_for_other_leader(&cluster, server, server).await?;
         }
-        complete(&cluster, server, Some(&leader)).await?;
-    }
-    cluster.change("/copies", json!({ "copies": 1 })).await?;
-    let is_alone = |status: &Status| status.servers.iter().all(|server| server.copies.is_none());
-    cluster.wait_status("each server has one copy", COMPLETE_WITHIN, is_alone).await?;
-    cluster.wait_settled(2).await?;
-    clients.stop(&mut history).await?;
-    if signal == Signal::TERM {
+        cluster.change("/copies", json!({ "copies": 1 })).await?;
+        let status = cluster.wait_settled(3).await?;
+        ensure!(status.servers.iter().all(|server| server.copies.is_none()), "{status:?}");
+        clients.stop(&mut history).await?;
         history.require_no_errors()?;
-    }
-    read_all(&mut cluster.client().await?, &mut history).await?;
-    ensure!(!cluster.data.join("kv-0@2").exists(), "nothing is left of other copies");
-    finish(&mut cluster, &mut history).await
+        ensure!(!cluster.data.join("kv-0/copies").exists(), "nothing is left of other copies");
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+/// The fixture is what `ringkv local` of commit dfd6aa0 left after `SET key-N N` for N up to 300,
+/// `DEL key-300` and `EXPIREAT key-1 4102444800`.
+#[test]
+fn a_cluster_of_the_first_release_gets_three_copies_and_one_again() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::prepare(Options::nodes(3))?;
+        fs::create_dir(&cluster.data)?;
+        let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/first-release.tar.gz");
+        output_of(Command::new("tar").args(["-xzf", fixture, "-C"]).arg(&cluster.data))?;
+        cluster.launch()?;
+        cluster.wait_ready().await?;
+        for copies in ["1", "3", "1"] {
+            let said = ringkv(&cluster, &["copies", copies], 0)?;
+            if copies == "3" {
+                ensure!(said.contains("kv-2: 3/3 copies"), "{said}");
+                // What is read from now on has come from the new copies.
+                lose_disk(&cluster, "kv-0", &["kv-0"])?;
+                wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
+            }
+            let mut client = cluster.client().await?;
+            for number in 1..300 {
+                client.require(&format!("GET key-{number}"), &number.to_string()).await?;
+            }
+            client.require("EXPIRETIME key-1", "4102444800").await?;
+            ensure!(inventory::scan(&cluster.resp).await?.len() == 299);
+        }
+        cluster.stop().await
+    })
+}
+
+#[test]
+fn a_host_that_stays_away_is_replaced() -> anyhow::Result<()> {
+    scenario(async {
+        let mut options = with_copies(4);
+        options.more.push("--replace-after=5".to_owned());
+        let (mut cluster, mut history) = start_filled(options, PLAN).await?;
+        let clients = Clients::start(PLAN, &cluster.resp, &history);
+        let servers = ["kv-0", "kv-1", "kv-3"];
+        servers.iter().try_for_each(|server| freeze(process(&cluster, server, "kv-1")?))?;
+        for server in servers {
+            wait_for(&cluster, server, |it| it.settled && !it.hosts.contains_key("kv-1")).await?;
+        }
+        ensure!(!cluster.data.join("kv-1").exists());
+        let leader = &cluster.membership().await?.servers["kv-1"].http;
+        let metrics = http::request(leader, "GET", "/metrics", "", &[]).await?.text();
+        ensure!(metrics.contains("ringkv_copy_leads 1\n"), "{metrics}");
+        for name in ["leader_changes_total", "fill_bytes_total"] {
+            let line =
+                metrics.lines().find_map(|it| it.strip_prefix(&format!("ringkv_copy_{name} ")));
+            ensure!(line.is_some_and(|count| count != "0"), "{name}: {metrics}");
+        }
+        clients.stop(&mut history).await?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn a_disk_that_hangs_or_fails_is_a_dead_host() -> anyhow::Result<()> {
+    scenario(async {
+        let directory = tempfile::tempdir()?;
+        let make = |name| PoweredDisk::make(directory.path(), name);
+        let (Ok(hanging), Ok(failing)) = (make("hanging")?, make("failing")?) else {
+            println!("    skipped: a disk can be mounted by root only");
+            return Ok(());
+        };
+        let (mut cluster, mut history) = start_on(&[hanging.path(), failing.path()]).await?;
+        let clients = Clients::start(PLAN, &cluster.resp, &history);
+        let frozen = hanging.freeze()?;
+        wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
+        wait_for_work(&clients).await?;
+        drop(frozen);
+        cluster.wait_settled(3).await?;
+        failing.cut_power()?;
+        wait_for_other_leader(&cluster, "kv-1", "kv-1").await?;
+        wait_for_work(&clients).await?;
+        clients.stop(&mut history).await?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn a_full_disk_on_one_host_refuses_no_write() -> anyhow::Result<()> {
+    scenario(async {
+        let directory = tempfile::tempdir()?;
+        let Some(disk) = Disk::mount(directory.path(), "1G") else {
+            println!("    skipped: a small disk can be mounted by root only");
+            return Ok(());
+        };
+        let (mut cluster, mut history) = start_on(&[directory.path()]).await?;
+        let clients = Clients::start(PLAN, &cluster.resp, &history);
+        disk.leave(20 << 20)?;
+        wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
+        wait_for_reason(&cluster, "the copy of kv-0 on kv-0 is not well: its disk is full").await?;
+        // Each copy there gives up its reserve, and loses that as well.
+        wait::until("no byte is left", SETTLED_WITHIN, async || {
+            let reserve = |copy| directory.path().join(copy).join("store/engine/RESERVE");
+            let has_any = ["", "copies/kv-1", "copies/kv-2"].iter().any(|it| reserve(it).exists());
+            disk.leave(0)?;
+            ensure!(!has_any);
+            Ok(())
+        })
+        .await?;
+        wait_for(&cluster, "kv-0", |copies| copies.complete == 2).await?;
+        wait_for_work(&clients).await?;
+        disk.resize("1G")?;
+        cluster.wait_settled(3).await?;
+        clients.stop(&mut history).await?;
+        history.require_no_errors()?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+/// It keeps its vote, and its data until all files have arrived.
+#[test]
+fn a_copy_that_has_missed_more_than_the_log_holds_gets_files() -> anyhow::Result<()> {
+    scenario(async {
+        let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
+        let servers = ["kv-0", "kv-1", "kv-2"];
+        let away = servers.iter().zip(["kv-1", "kv-2", "kv-0"]);
+        let away = away.map(|(server, host)| process(&cluster, server, host));
+        let away = away.collect::<anyhow::Result<Vec<_>>>()?;
+        away.iter().try_for_each(|id| freeze(*id))?;
+        let (mut client, value) = (cluster.client().await?, vec![7; 1 << 20]);
+        for _ in 0..250 {
+            client.call(&[b"SET", b"large", &value]).await?;
+        }
+        client.require("DEL large", "1").await?;
+        away.iter().try_for_each(|id| send(*id, Signal::CONT))?;
+        wait::until("a copy is filled a second time", SETTLED_WITHIN, async || {
+            let logs = fs::read_dir(cluster.data.join("logs"))?.flatten();
+            let mut logs = logs.filter_map(|log| fs::read_to_string(log.path()).ok());
+            ensure!(logs.any(|log| log.matches("with the files of the leader").count() > 1));
+            Ok(())
+        })
+        .await?;
+        cluster.wait_settled(3).await?;
+        ensure!(!cluster.output().contains("begins without data"), "{}", cluster.output());
+        finish(&mut cluster, &mut history).await
+    })
 }
 
 /// Two of three disks are lost at once: the server waits, until somebody says that it is to go on.
 #[test]
 fn the_last_copy_goes_on_when_that_is_accepted() -> anyhow::Result<()> {
     scenario(async {
-        let options = Options { durability: "always", ..Options::nodes(1) };
-        let (mut cluster, mut history) = start_filled(options, PLAN).await?;
-        cluster.change("/copies", json!({ "copies": 3 })).await?;
-        complete(&cluster, "kv-0", None).await?;
-        let lost = ["kv-0", "kv-0@2"];
-        for copy in lost {
-            send(cluster.process_of(&Party::Server(copy.to_owned()))?, Signal::KILL)?;
-        }
-        for copy in lost {
-            fs::remove_dir_all(cluster.data.join(copy))?;
-        }
-        let is_told = |status: &Status| {
-            status.reasons.iter().any(|reason| reason.contains("all copies but kv-0@3"))
-        };
-        cluster.wait_status("the loss is told", COMPLETE_WITHIN, is_told).await?;
-        cluster.change("/accept-lost-copies", json!({ "name": "kv-0" })).await?;
-        complete(&cluster, "kv-0", None).await?;
-        read_all(&mut cluster.client().await?, &mut history).await?;
+        let (mut cluster, mut history) = start_filled(Options::nodes(3), PLAN).await?;
+        ringkv(&cluster, &["copies", "3"], 0)?;
+        ringkv(&cluster, &["accept-loss", "kv-0", "--yes"], 1)?;
+        lose_disk(&cluster, "kv-0", &["kv-0", "kv-1"])?;
+        wait_for_reason(&cluster, "ringkv accept-loss kv-0").await?;
+        let cost = ringkv(&cluster, &["accept-loss", "kv-0"], 64)?;
+        ensure!(cost.contains("is on kv-2") && cost.contains("are lost"), "{cost}");
+        ringkv(&cluster, &["accept-loss", "kv-0", "--yes"], 0)?;
+        cluster.wait_settled(3).await?;
         finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn a_copy_of_another_cluster_is_refused_and_the_others_go_on() -> anyhow::Result<()> {
+    scenario(async {
+        let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
+        cluster.stop().await?;
+        let mut other = LocalCluster::start(with_copies(3)).await?;
+        other.stop().await?;
+        let (own, foreign) = (cluster.data.join("kv-0/store"), other.data.join("kv-0/store"));
+        fs::remove_dir_all(&own)?;
+        fs::rename(&foreign, &own)?;
+        cluster.launch()?;
+        wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
+        wait::until("the refusal", SETTLED_WITHIN, async || {
+            let output = cluster.output();
+            output.contains("holds a copy of another cluster").then_some(()).ok_or(output)
+        })
+        .await?;
+        fs::rename(&own, &foreign)?;
+        cluster.wait_settled(3).await?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::prepare(with_copies(2))?;
+        cluster.launch()?;
+        ensure!(cluster.wait_end().await?.code() == Some(64) && !cluster.data.exists());
+        ensure!(cluster.output().contains("give --nodes 3"), "{}", cluster.output());
+        Ok(())
     })
 }
 
@@ -83,10 +239,10 @@ fn the_last_copy_goes_on_when_that_is_accepted() -> anyhow::Result<()> {
 #[test]
 fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
     scenario(async {
-        let mut options = Options::nodes(1);
-        options.more.push("--copies=3".to_owned());
-        let (mut cluster, mut history) = start_filled(options, PLAN).await?;
-        complete(&cluster, "kv-0", None).await?;
+        let mut cluster = LocalCluster::start(with_copies(3)).await?;
+        freeze(process(&cluster, "kv-0", "kv-2")?)?;
+        let mut history = History::new(0);
+        write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
         cluster.kill_all().await?;
         let path = cluster.data.join("cluster.json");
         let mut file: serde_json::Map<String, Value> = serde_json::from_slice(&fs::read(&path)?)?;
@@ -97,34 +253,80 @@ fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
         cluster.launch()?;
         cluster.wait_ready().await?;
         ensure!(cluster.output().contains("goes on from its longest log"), "{}", cluster.output());
-        complete(&cluster, "kv-0", None).await?;
-        read_all(&mut cluster.client().await?, &mut history).await?;
         finish(&mut cluster, &mut history).await
     })
 }
 
-/// Waits until all copies of a server have everything, and this one does not lead.
-async fn complete(
+fn with_copies(nodes: u16) -> Options {
+    Options { more: vec!["--copies=3".to_owned()], ..Options::nodes(nodes) }
+}
+
+/// Three hosts, of which the first ones have these disks.
+async fn start_on(disks: &[&Path]) -> anyhow::Result<(LocalCluster, History)> {
+    let mut cluster = LocalCluster::prepare(Options { durability: "always", ..with_copies(3) })?;
+    fs::create_dir(&cluster.data)?;
+    for (number, disk) in disks.iter().enumerate() {
+        symlink(disk, cluster.data.join(format!("kv-{number}")))?;
+    }
+    cluster.launch()?;
+    cluster.wait_ready().await?;
+    let mut history = History::new(0);
+    write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
+    Ok((cluster, history))
+}
+
+fn process(cluster: &LocalCluster, server: &str, host: &str) -> anyhow::Result<u32> {
+    cluster.process_of(&Party::Server(copy_name(server, host)))
+}
+
+/// The copies of a server on these hosts die at once, and come back with nothing.
+fn lose_disk(cluster: &LocalCluster, server: &str, hosts: &[&str]) -> anyhow::Result<()> {
+    for host in hosts {
+        freeze(process(cluster, server, host)?)?;
+        let within = if *host == server { "store".to_owned() } else { format!("copies/{server}") };
+        fs::remove_dir_all(cluster.data.join(host).join(within))?;
+    }
+    hosts.iter().try_for_each(|host| send(process(cluster, server, host)?, Signal::KILL))
+}
+
+/// What a subcommand prints that ends with this code.
+fn ringkv(cluster: &LocalCluster, words: &[&str], code: i32) -> anyhow::Result<String> {
+    let (limit, url) =
+        (SETTLED_WITHIN.as_secs().to_string(), format!("--url=http://{}", cluster.http));
+    let output = Command::new("timeout").arg(limit).arg(binary()?).args(words).arg(url).output()?;
+    ensure!(output.status.code() == Some(code), "{words:?}: {output:?}");
+    Ok(String::from_utf8([output.stdout, output.stderr].concat())?)
+}
+
+async fn wait_for(
     cluster: &LocalCluster,
     server: &str,
-    former: Option<&str>,
-) -> anyhow::Result<Status> {
+    is_so: impl Fn(&Copies) -> bool,
+) -> anyhow::Result<()> {
     let is_so = |status: &Status| {
-        let copies = copies(status, server);
-        copies.is_some_and(|it| {
-            it.complete == 3 && it.leader.is_some() && it.leader.as_deref() != former
-        })
+        status.servers.iter().any(|it| it.name == server && it.copies.as_ref().is_some_and(&is_so))
     };
-    cluster.wait_status(&format!("{server} has three copies"), COMPLETE_WITHIN, is_so).await
+    cluster.wait_status(&format!("the copies of {server}"), SETTLED_WITHIN, is_so).await.map(drop)
 }
 
-fn copies<'a>(status: &'a Status, server: &str) -> Option<&'a Copies> {
-    status.servers.iter().find(|one| one.name == server)?.copies.as_ref()
+async fn wait_for_other_leader(
+    cluster: &LocalCluster,
+    server: &str,
+    host: &str,
+) -> anyhow::Result<()> {
+    wait_for(cluster, server, |it| it.leader.as_ref().is_some_and(|leader| leader != host)).await
 }
 
-fn leader(status: &Status, server: &str) -> anyhow::Result<String> {
-    let leader = copies(status, server).and_then(|copies| copies.leader.clone());
-    let leader = leader.context("no copy leads")?;
-    ensure!(leader.starts_with(server), "{leader}");
-    Ok(leader)
+async fn wait_for_reason(cluster: &LocalCluster, text: &str) -> anyhow::Result<()> {
+    let is_told = |status: &Status| status.reasons.iter().any(|reason| reason.contains(text));
+    cluster.wait_status(text, SETTLED_WITHIN, is_told).await.map(drop)
+}
+
+/// More answers than clients could get while a server has none.
+async fn wait_for_work(clients: &Clients) -> anyhow::Result<()> {
+    let enough = clients.operations() + 1_000;
+    wait::until("clients are served", SETTLED_WITHIN, async || {
+        (clients.operations() >= enough).then_some(()).ok_or(clients.operations())
+    })
+    .await
 }

@@ -105,10 +105,22 @@ bugs! {
     AnswerBeforeCommit = "answer-before-commit",
     /// All that is in the log of a copy counts as committed when it starts.
     TailCountsAtStart = "tail-counts-at-start",
-    /// What is written while a new copy is filled is missing there.
+    /// The files for a new copy lack the last writes, which are in memory only.
     FillSkipsLastWrites = "fill-skips-last-writes",
     /// A copy that has lost its disk votes as the one that it was.
     EmptiedCopyKeepsName = "emptied-copy-keeps-name",
+    /// A new copy counts in majorities before it has what the others have.
+    VotesBeforeFull = "votes-before-full",
+    /// The limit of versions is kept by the leader alone.
+    ClockLimitNotInLog = "clock-limit-not-in-log",
+    /// Entries go to the memtable when they are written, so tables hold what is not committed.
+    UncommittedInTables = "uncommitted-in-tables",
+    /// A leader takes its successor's entry for its own, and so finishes a handoff or a write.
+    DeposedLeaderFinishes = "deposed-leader-finishes",
+    /// A leader whose reads wait for the disk keeps the leadership.
+    HangingLeaderStays = "hanging-leader-stays",
+    /// The leadership is given to a copy that lags.
+    LaggingSuccessor = "lagging-successor",
 
     // Only the servers of `testing/model` can make these.
     /// Decisions are durable before what they rely on is.

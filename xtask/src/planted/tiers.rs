@@ -45,6 +45,8 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::AnswerBeforeCommit
         | Bug::TailCountsAtStart
         | Bug::FillSkipsLastWrites
+        | Bug::ClockLimitNotInLog
+        | Bug::UncommittedInTables
         | Bug::EmptiedCopyKeepsName => &[Unit("kvnode")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
         Bug::ReadWithoutLease
@@ -52,6 +54,10 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::VoteAfterStart
         | Bug::LeaseDuringHandover
         | Bug::VoteForgotten
+        | Bug::VotesBeforeFull
+        | Bug::DeposedLeaderFinishes
+        | Bug::HangingLeaderStays
+        | Bug::LaggingSuccessor
         | Bug::ConfirmBeforeSync => &[Unit("copies")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {

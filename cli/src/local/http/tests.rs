@@ -14,7 +14,7 @@ use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::local::cluster_file::ClusterFile;
 use crate::local::data_dir::DataDir;
-use crate::local::fleet::{Fleet, Meeting};
+use crate::local::fleet::{CopyOptions, Fleet, Meeting};
 use crate::local::keeper::Place;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -33,7 +33,14 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let config = CoordinatorConfig::new(ClusterId(7), cluster.wanted.clone());
         let reached_at = Ipv4Addr::LOCALHOST.into();
         let meeting = Meeting { reached_at, coordinator_url: String::new() };
-        let fleet = Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart));
+        let fleet = Arc::new(Fleet::new(
+            data,
+            cluster,
+            Console::new(),
+            meeting,
+            Place::Apart,
+            CopyOptions::default(),
+        ));
         let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
             .await
             .expect("a coordinator");
@@ -100,4 +107,20 @@ fn accepted_changes_are_kept_and_retarget_each_other() {
         ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":[]"#),
     ]);
     assert_eq!(wanted, ["kv-0", "kv-2"]);
+}
+
+#[test]
+fn three_copies_need_three_servers() {
+    let wanted = check(&[
+        ("POST", "/copies", r#"{"copies": 2}"#, 400, "give 1 or 3"),
+        ("POST", "/copies", r#"{"copies": 3}"#, 409, "`ringkv scale 3`"),
+        ("POST", "/add-server", "", 202, "kv-2"),
+        ("POST", "/copies", r#"{"copies": 3}"#, 202, "{}"),
+        ("POST", "/remove-server", "", 409, "3 servers at least, not 2"),
+        ("POST", "/remove-server", r#"{"name": "kv-0"}"#, 409, "`ringkv copies 1`"),
+        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "not 1"),
+        ("POST", "/scale", r#"{"servers": 2}"#, 409, "`ringkv copies 1`"),
+        ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no such last"),
+    ]);
+    assert_eq!(wanted, ["kv-0", "kv-1", "kv-2"]);
 }

@@ -44,9 +44,7 @@ impl Group {
     }
 
     pub(super) fn voters(&mut self) -> Vec<CopyId> {
-        let mut voters = self.leader().voters();
-        voters.sort_unstable();
-        voters
+        self.leader().voters()
     }
 
     pub(super) fn pass(&mut self, n_ticks: u32) {
@@ -88,7 +86,7 @@ impl Group {
 
     /// Has it consist of these.
     pub(super) fn settle(&mut self, copies: &[CopyId]) {
-        for _ in 0..10 {
+        for _ in 0..20 {
             self.leader().settle(copies);
             self.pass(1);
         }

@@ -33,3 +33,14 @@ fn a_leader_that_hands_over_has_no_lease() {
     group.pass(2);
     assert!(group.copies[&2].leads());
 }
+
+#[test]
+fn a_stall_of_all_copies_ends_the_lease_and_not_the_leadership() {
+    let mut group = Group::of_three();
+    group.now += Duration::from_secs(5);
+    let (now, term) = (group.now, group.leader().term());
+    assert!(!group.leader().may_answer(now, now));
+    group.pass(1);
+    assert!(group.leader().may_answer(now, now));
+    assert_eq!(group.leader().term(), term);
+}

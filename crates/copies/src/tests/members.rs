@@ -40,3 +40,11 @@ fn a_copy_that_lost_its_disk_notices_and_does_not_go_on() {
     group.pass(5);
     assert!(group.n_forgotten > 0);
 }
+
+#[test]
+fn no_group_of_two_is_on_the_way_to_three() {
+    let mut group = Group::new();
+    group.start(2);
+    group.settle(&[1, 2, 3]);
+    assert_eq!(group.voters(), [1]);
+}

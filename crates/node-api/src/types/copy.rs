@@ -1,30 +1,65 @@
-//! Pure. What one of several copies of a server says of itself.
+//! Pure. What one of several copies of a server is told, and what it says of itself.
+
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// `POST /copies`: where the copies are, `host:port`, that shall belong to the group, of those that
-/// this one knows.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct CopyAddresses {
-    /// All of them.
-    pub addresses: Vec<String>,
+/// `POST /copy`: which copies a server has, and which it shall have. Who leads, and when a copy
+/// begins or ceases to vote, the copies decide among themselves.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Roster {
+    /// A copy takes no roster with a lower one than it has.
+    pub version: u64,
+    /// Where each copy listens for the others, `host:port`, by the name of its host.
+    pub addresses: BTreeMap<String, String>,
+    /// The hosts whose copies shall vote; the first one is preferred as the leader. Without any the
+    /// group stays as it is.
+    pub wanted: Vec<String>,
+    /// The most bytes a second with which a copy is filled.
+    pub max_bytes_per_second: Option<u64>,
 }
 
-/// `GET /copy`.
+/// The answer to a [`Roster`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyState {
-    /// Grows with each change, within one life of the copy.
+    /// Differs after each change.
     pub generation: u64,
-    /// Its own name, 16 hexadecimal digits. One that lost its disk is another copy.
-    pub copy: String,
+    /// The version of the roster that it goes by.
+    pub roster: u64,
+    /// Its id. One that lost its disk is another copy.
+    pub copy: u64,
     /// Grows with each election that it knows of.
     pub term: u64,
     /// Whether it acts as the server. Of two that say so, the one with the higher term does.
     pub leads: bool,
-    /// Whether it has what others had when it joined.
+    /// Since when it has known no leader, in milliseconds since 1970, if it has known one since its
+    /// start.
+    pub leaderless_since_ms: Option<u64>,
+    /// Whether it has been filled.
     pub has_data: bool,
-    /// How many copies take part in elections.
-    pub members: usize,
-    /// How many copies have everything, as the one that leads knows; 0 elsewhere.
-    pub complete: usize,
+    /// The ids of the copies that vote, in order; none while that changes.
+    pub voters: Vec<u64>,
+    /// What is wrong with it.
+    pub trouble: Option<String>,
+    /// Where it leads, the other copies that it reaches, by their hosts.
+    pub followers: BTreeMap<String, Standing>,
+}
+
+/// How far a copy is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "state", rename_all = "lowercase")]
+pub enum Standing {
+    /// It keeps up with the leader.
+    Complete,
+    /// It gets the leader's files.
+    Filling {
+        /// Of their bytes, those that have arrived.
+        percent: u8,
+    },
+    /// It answers, and lacks writes or does not vote yet.
+    Behind,
+    /// It has other records than the leader after the same writes.
+    Different,
+    /// It does not answer.
+    Away,
 }

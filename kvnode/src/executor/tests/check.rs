@@ -117,10 +117,16 @@ fn nothing_is_answered_while_another_copy_may_act() {
     let mut bench = Bench::on(engine, START_MS);
     let count = format!("RINGKV.COUNT {} 1", range_text(RingRange::FULL));
     for line in ["GET k", "SET k v", count.as_str()] {
-        assert!(matches!(bench.run_as_router(line), Verdict::Hold(Hold::Lease(_))), "{line}");
+        assert!(matches!(bench.run_as_router(line), Verdict::Hold(Hold::Lease(..))), "{line}");
     }
-    lease.renew(Some(Duration::MAX));
+    lease.renew(Some(Duration::MAX), None);
     assert!(matches!(bench.run("GET k"), Verdict::Answer(..)));
-    lease.renew(None);
-    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(_))));
+    lease.renew(None, None);
+    let Verdict::Hold(Hold::Lease(_, arrived)) = bench.run("GET k") else { panic!("answered") };
+    lease.renew(None, Some(arrived));
+    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "asked too early");
+    lease.renew(None, Some(arrived + Duration::from_nanos(1)));
+    assert!(matches!(bench.run("GET k"), Verdict::Answer(..)));
+    bench.client.arrived.set(None);
+    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "it came later");
 }

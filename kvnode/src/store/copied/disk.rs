@@ -7,24 +7,27 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use copies::{
     ConfState, CopyId, Entry, EntryType, GetEntriesContext, HardState, Log, RaftError, RaftResult,
-    RaftState, Snapshot, Storage, StorageError, Write,
+    RaftState, Snapshot, Storage, StorageError, Trouble, Write,
 };
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc::UnboundedSender;
 
+use super::audit::{self, AUDIT_KEY, Digest};
+use super::directory::{self, Holds, INCOMING_DIR, NEXT_ENGINE_DIR, holds};
 use super::engine::{CopiedEngine, Proposal};
 use super::entries::{Entries, barrier, body_of, entry_of};
-use super::remembered::{Content, Remembered};
+use super::files::CopyFiles;
+use super::remembered::{Content, Remembered, Seat};
+use crate::store::durable_file::sync_dir;
 use crate::store::engine::{
-    Change, DiskEngine, Engine as _, Logged, Position, Scan, Table, decode_changes, encode_changes,
+    Change, DiskEngine, Engine as _, Logged, Position, Staging, Table, decode_changes,
+    require_tables,
 };
 use crate::store::error::is_no_space;
 use crate::store::format::{self, ENGINE_DIR, Use};
-use crate::store::lease::Lease;
 use crate::store::{Durability, OnFailure, OpenError, StoreConfig, StoreError};
 
 /// In [`Table::Meta`]: the members of the group.
@@ -37,19 +40,11 @@ const MAX_HELD_JOURNALS: u64 = 64;
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 /// Bytes of entries that are applied at once.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
-/// Bytes of changes that are read at once for another copy.
-const PIECE_BYTES: usize = 1 << 20;
-
-/// Whether the store in this directory is one of several copies, and not an empty one. It may have
-/// been about to become one, or to be alone again.
-pub(crate) fn is_copy_with_data(dir: &Path) -> bool {
-    Remembered::load(dir).is_ok_and(|it| it.is_some_and(|it| it.content != Content::Empty))
-}
 
 /// See the module.
 pub(crate) struct CopyDisk {
     engine: Arc<DiskEngine>,
-    durability: Durability,
+    config: StoreConfig,
     dir: PathBuf,
     remembered: Remembered,
     entries: Entries,
@@ -59,40 +54,89 @@ pub(crate) struct CopyDisk {
     applied: (Position, ConfState),
     /// From which index on copies need the log that are being filled.
     held: RefCell<BTreeMap<CopyId, u64>>,
+    /// Files of another copy, for the library to take or leave.
+    pub(crate) staged: Option<Staging>,
+    /// What the last audit has found.
+    pub(crate) digest: Option<Digest>,
+    /// A crash may have left a part of the changes of entries up to this one in tables, so audits
+    /// among them would find too much.
+    replays_until: u64,
+    /// Where the next audit begins.
+    next_audit: u64,
     barrier: Vec<u8>,
 }
 
 impl CopyDisk {
-    /// Opens the copy in this directory. A store that had one copy becomes the first of several.
+    /// Makes the store of a server with one copy the only member of a new group.
+    pub(crate) fn found(
+        dir: &Path,
+        seat: Seat,
+        config: StoreConfig,
+        on_failure: &OnFailure,
+    ) -> Result<(), OpenError> {
+        let remembered = Remembered::new(OsRng.next_u64(), seat, Content::Whole);
+        let engine = DiskEngine::open(&dir.join(ENGINE_DIR), config, on_failure)?;
+        let members = ConfState { voters: vec![remembered.copy], ..ConfState::default() };
+        engine
+            .commit(&[members_change(&members)], true)
+            // Before the first term there is nothing, as others see it.
+            .and_then(|()| engine.flush(Position { term: 1, ..engine.last_position() }))
+            .map_err(to_io)
+            .and_then(|()| remembered.store(dir))
+            .map_err(|error| OpenError::from_io(dir, error))
+    }
+
+    /// Opens the copy that belongs to this seat; where there is none, a new one without data.
+    pub(crate) fn join(
+        dir: &Path,
+        seat: &Seat,
+        config: StoreConfig,
+        on_failure: &OnFailure,
+    ) -> Result<Self, OpenError> {
+        let io_error = |error| OpenError::from_io(dir, error);
+        let misplaced =
+            |found: &str| Err(OpenError::Misplaced { path: dir.into(), found: found.into() });
+        let mut id = OsRng.next_u64();
+        match holds(dir)? {
+            Holds::Copy(found) if found == *seat => return Self::open(dir, config, on_failure),
+            Holds::Copy(found) if found.group == seat.group => {
+                return misplaced(&format!("the copy of host {}", found.host));
+            }
+            Holds::Copy(_) => {
+                return misplaced("a copy of another cluster, server or former group");
+            }
+            Holds::Alone => return misplaced("a store that is none of this server's copies"),
+            Holds::EmptyCopy => {
+                if planted::is(Bug::EmptiedCopyKeepsName) {
+                    id = Remembered::load(dir)?.map_or(id, |former| former.copy);
+                }
+                // Whoever it was may have confirmed what is not there any more.
+                directory::remove(dir).map_err(io_error)?;
+            }
+            Holds::Nothing => {}
+        }
+        format::prepare(dir, Use::Copied)?;
+        Remembered::new(id, seat.clone(), Content::Empty).store(dir).map_err(io_error)?;
+        Self::open(dir, config, on_failure)
+    }
+
+    /// Opens the copy in this directory, whichever it is.
     pub(crate) fn open(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
-        let io_error = |error| OpenError::from_io(dir, error);
-        let mut known = Remembered::load(dir)?;
-        if known.as_ref().is_some_and(|known| known.content == Content::Empty) {
-            // Whoever it was has confirmed what is not there any more.
-            std::fs::remove_dir_all(dir).map_err(io_error)?;
-            known = known.filter(|_| planted::is(Bug::EmptiedCopyKeepsName));
-        }
-        let found = format::prepare(dir, Use::Copied)?;
-        let content = if found.holds_store() { Content::Alone } else { Content::Empty };
-        let mut remembered = known.unwrap_or_else(|| Remembered::new(OsRng.next_u64(), content));
-        let engine_dir = dir.join(ENGINE_DIR);
-        if remembered.content == Content::Alone {
-            remembered.store(dir).map_err(io_error)?;
-            let engine = DiskEngine::open(&engine_dir, config, on_failure)?;
-            remembered.group = OsRng.next_u64();
-            remembered.committed = begin_group(&engine, remembered.copy).map_err(io_error)?;
-            remembered.content = Content::Whole;
-        }
+        let remembered = Remembered::load(dir)?;
+        let remembered = remembered.ok_or_else(|| OpenError::damaged(dir, "it holds no copy"))?;
+        directory::finish_filling(dir).map_err(|error| OpenError::from_io(dir, error))?;
+        let (found, engine_dir) = (format::prepare(dir, Use::Copied)?, dir.join(ENGINE_DIR));
+        require_tables(&engine_dir, found.tables)?;
         let (engine, Logged { in_tables, entries }) =
             DiskEngine::open_copied(&engine_dir, config, on_failure)?;
         if !found.is_newest {
             format::finish_creation(dir, Use::Copied)?;
         }
-        remembered.store(dir).map_err(io_error)?;
+        let entries = Entries::recovered(in_tables, entries);
         let members = engine.get(Table::Meta, MEMBERS_KEY);
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
         let members = members.map(copies::decode_members).transpose();
@@ -100,29 +144,23 @@ impl CopyDisk {
         let in_tables = (in_tables, members.unwrap_or_default());
         Ok(Self {
             engine: Arc::new(engine),
-            durability: config.durability,
+            config,
             dir: dir.to_owned(),
             remembered,
-            entries: Entries::recovered(in_tables.0, entries),
+            replays_until: entries.last_index(),
+            entries,
             applied: in_tables.clone(),
             in_tables,
             held: RefCell::default(),
+            staged: None,
+            digest: None,
+            next_audit: OsRng.next_u64(),
             barrier: barrier(),
         })
     }
 
     pub(crate) const fn id(&self) -> CopyId {
         self.remembered.copy
-    }
-
-    /// Which log it shares with others; 0 while it has nothing.
-    pub(crate) const fn group(&self) -> u64 {
-        self.remembered.group
-    }
-
-    /// Another copy of this group is about to fill it.
-    pub(crate) const fn join(&mut self, group: u64) {
-        self.remembered.group = group;
     }
 
     /// From now on this is the store of a server with one copy, with all that is in the log. It has
@@ -138,9 +176,8 @@ impl CopyDisk {
         }
         self.engine.keep_journals(u64::MAX);
         self.engine.flush(self.applied.0).map_err(to_io)?;
-        self.remembered.content = Content::Alone;
-        self.remembered.store(&self.dir)?;
-        finish_group(&self.dir)
+        format::finish_creation(&self.dir, Use::Alone).map_err(io::Error::other)?;
+        Remembered::remove(&self.dir)
     }
 
     /// The term and index of the last one in its log.
@@ -161,18 +198,39 @@ impl CopyDisk {
     }
 
     /// What the server works with while this copy leads.
-    pub(crate) fn engine(
-        &self,
-        proposals: UnboundedSender<Proposal>,
-        lease: Arc<Lease>,
-    ) -> CopiedEngine {
-        let (disk, durability) = (Arc::clone(&self.engine), self.durability);
-        CopiedEngine { disk, durability, proposals, lease }
+    pub(crate) fn engine(&self, proposals: UnboundedSender<Proposal>) -> CopiedEngine {
+        let (disk, durability) = (Arc::clone(&self.engine), self.config.durability);
+        let (lease, reads, free_elsewhere) = Default::default();
+        CopiedEngine { disk, durability, proposals, lease, reads, free_elsewhere }
     }
 
     /// What another copy is filled with, or this one from another.
-    pub(crate) fn content(&self) -> CopyContent {
-        CopyContent(Arc::clone(&self.engine))
+    pub(crate) fn files(&self) -> CopyFiles {
+        let (engine, incoming) = (Arc::clone(&self.engine), self.dir.join(INCOMING_DIR));
+        CopyFiles { engine, incoming, reserve_bytes: self.config.disk_reserve_bytes }
+    }
+
+    /// An entry that has all copies take the checksum of the next part of their records.
+    pub(crate) fn audit(&mut self) -> Vec<u8> {
+        audit::entry(&mut self.next_audit, self.engine.n_bytes())
+    }
+
+    /// Frees space where the volume is full. Gives its free bytes, and what is wrong with it.
+    pub(crate) fn maintain(&self) -> Result<(u64, Option<Trouble>), StoreError> {
+        let free_bytes = self.engine.free_bytes()?;
+        let is_full = free_bytes < self.config.disk_reserve_bytes + self.engine.work_bytes();
+        match self.engine.manage_space(is_full) {
+            Err(error) if error.is_no_space() => {}
+            managed => managed?,
+        }
+        let is_unreadable = self.engine.read_failures().count().get() > 0;
+        let trouble = is_unreadable.then_some(Trouble::Unreadable);
+        Ok((free_bytes, trouble.or(is_full.then_some(Trouble::DiskFull))))
+    }
+
+    /// All of the log is on disk after this.
+    pub(crate) fn sync(&self) -> io::Result<()> {
+        self.engine.sync().map_err(to_io)
     }
 
     /// Makes the changes of entries that are committed. Where the group has others `members` after
@@ -184,11 +242,17 @@ impl CopyDisk {
     ) -> Result<(), StoreError> {
         let Some(last) = committed.last() else { return Ok(()) };
         let mut changes = Vec::new();
-        for entry in committed.iter().filter(|it| !it.data.is_empty() && *it.data != self.barrier) {
-            if entry.get_entry_type() == EntryType::EntryNormal {
+        for entry in committed.iter().filter(|it| it.entry_type == EntryType::EntryNormal) {
+            if !entry.data.is_empty() && *entry.data != self.barrier {
                 let made = decode_changes(entry.data.clone());
                 let unknown = || StoreError::Corrupt("an entry of the log has no changes".into());
-                changes.extend(made.ok_or_else(unknown)?);
+                let made = made.ok_or_else(unknown)?;
+                match &made[..] {
+                    [Change::Put(Table::Meta, key, part)] if key == AUDIT_KEY => {
+                        self.take_digest(entry.index, part, &mut changes)?;
+                    }
+                    _ => changes.extend(made),
+                }
             }
         }
         changes.extend(members.as_ref().map(members_change));
@@ -199,9 +263,26 @@ impl CopyDisk {
         Ok(())
     }
 
-    /// Lets go of what nobody needs any more of the log. Copies that are being filled are among
-    /// those that only `follow`.
-    pub(crate) fn let_go(&mut self, follow: &[CopyId]) -> Result<(), StoreError> {
+    /// For the audit at this index, once the changes `before` it are made.
+    fn take_digest(
+        &mut self,
+        index: u64,
+        part: &[u8],
+        before: &mut Vec<Change>,
+    ) -> Result<(), StoreError> {
+        if index > self.replays_until {
+            // The position moves with the last entry, together with the members.
+            self.engine.apply(&std::mem::take(before), self.applied.0)?;
+            // What cannot be read is on record.
+            let checksum = audit::checksum(&*self.engine, part).ok();
+            self.digest = checksum.map(|checksum| Digest { index, checksum });
+        }
+        Ok(())
+    }
+
+    /// Lets go of what nobody needs any more of the log. Copies that got files need what came after
+    /// these, as long as they `lag`.
+    pub(crate) fn let_go(&mut self, lag: &[CopyId]) -> Result<(), StoreError> {
         let in_tables =
             self.engine.in_tables().map_err(|it| StoreError::Corrupt(it.to_string()))?;
         let journal_of = |index| self.entries.place(index).map(|(_, place)| place.journal);
@@ -209,7 +290,7 @@ impl CopyDisk {
         let mut first = journal_of(in_tables.index + 1).unwrap_or(newest);
         first = first.min(newest.saturating_sub(N_KEPT_JOURNALS));
         let held = self.held.get_mut();
-        held.retain(|copy, _| follow.contains(copy));
+        held.retain(|copy, _| lag.contains(copy));
         if let Some(held) = held.values().filter_map(|index| journal_of(*index + 1)).min() {
             first = first.min(held.max(newest.saturating_sub(MAX_HELD_JOURNALS)));
         }
@@ -233,40 +314,29 @@ impl CopyDisk {
                 written => break written.map_err(to_io)?,
             }
         };
+        if planted::is(Bug::UncommittedInTables) {
+            self.engine
+                .apply(&decode_changes(body).unwrap_or_default(), position)
+                .map_err(to_io)?;
+        }
         self.entries.push(entry, place);
         Ok(())
     }
 
-    /// Another copy has sent all that it had applied.
-    fn install(&mut self, tables: &Snapshot) -> io::Result<()> {
-        let about = tables.get_metadata();
-        let position = Position { index: about.index, term: about.term };
-        let members = about.get_conf_state().clone();
-        self.engine.apply(&[members_change(&members)], position).map_err(to_io)?;
-        self.engine.flush(position).map_err(to_io)?;
-        self.entries = Entries::after(position);
-        self.applied = (position, members);
+    /// The staged files take the place of tables and log at the next start. They say themselves up
+    /// to which entry they are complete.
+    fn install(&mut self, state: Option<&HardState>) -> io::Result<()> {
+        let staged = self.staged.take().ok_or_else(|| io::Error::other("no files have come"))?;
+        if let Some(state) = state {
+            // Not what is committed: that does not hold for the log that is still here.
+            (self.remembered.term, self.remembered.vote) = (state.term, state.vote);
+            self.remembered.store(&self.dir)?;
+        }
+        staged.keep_as(&self.dir.join(NEXT_ENGINE_DIR))?;
+        sync_dir(&self.dir)?;
         self.remembered.content = Content::Whole;
-        self.remembered.committed = position.index;
         self.remembered.store(&self.dir)
     }
-}
-
-/// What the only copy of a server has becomes that of a group with this member alone. Gives the
-/// first index that all of it has.
-fn begin_group(engine: &DiskEngine, copy: CopyId) -> io::Result<u64> {
-    let members = ConfState { voters: vec![copy], ..ConfState::default() };
-    engine.commit(&[members_change(&members)], true).map_err(to_io)?;
-    let last = engine.last_position();
-    // Before the first term there is nothing, as others see it.
-    engine.flush(Position { term: 1, ..last }).map_err(to_io)?;
-    Ok(last.index)
-}
-
-/// The store in this directory is that of a server with one copy.
-fn finish_group(dir: &Path) -> io::Result<()> {
-    format::finish_creation(dir, Use::Alone).map_err(io::Error::other)?;
-    Remembered::remove(dir)
 }
 
 fn members_change(members: &ConfState) -> Change {
@@ -280,52 +350,15 @@ fn to_io(error: StoreError) -> io::Error {
     }
 }
 
-/// All that a copy holds, whatever changes meanwhile: the log has that.
-#[derive(Clone)]
-pub(crate) struct CopyContent(Arc<DiskEngine>);
-
-impl CopyContent {
-    /// Piece by piece, each as [`CopyContent::add`] takes it.
-    pub(crate) fn pieces(&self) -> impl Iterator<Item = Result<Bytes, StoreError>> + Send + use<> {
-        use std::ops::Bound::Unbounded;
-        let engine = Arc::clone(&self.0);
-        let mut tables = Table::ALL.into_iter();
-        let mut at: Option<(Table, Scan)> = None;
-        std::iter::from_fn(move || {
-            let mut piece = Vec::new();
-            while piece.len() < PIECE_BYTES {
-                if at.is_none() {
-                    at = tables.next().map(|it| (it, engine.scan(it, Unbounded, Unbounded)));
-                }
-                let Some((table, entries)) = &mut at else { break };
-                match entries.next() {
-                    Some(Ok((key, value))) => {
-                        encode_changes(&[Change::Put(*table, key, value)], &mut piece);
-                    }
-                    Some(Err(error)) => return Some(Err(error)),
-                    None => at = None,
-                }
-            }
-            (!piece.is_empty()).then(|| Ok(piece.into()))
-        })
-    }
-
-    /// Adds a piece of what another copy holds.
-    pub(crate) fn add(&self, piece: Bytes) -> Result<(), StoreError> {
-        let malformed = || StoreError::Corrupt("another copy has sent no changes".to_owned());
-        let changes = decode_changes(piece).ok_or_else(malformed)?;
-        self.0.apply(&changes, Position::default())
-    }
-}
-
 impl Log for CopyDisk {
     fn in_tables(&self) -> u64 {
         self.in_tables.0.index
     }
 
+    /// After a write with tables the copy has to be opened again, and nobody may hear of it before.
     fn write(&mut self, write: &Write) -> io::Result<()> {
-        if let Some(tables) = &write.tables {
-            self.install(tables)?;
+        if write.tables.is_some() {
+            return self.install(write.state.as_ref());
         }
         if let Some(state) = &write.state {
             let Remembered { term, vote, .. } = self.remembered;
@@ -336,13 +369,13 @@ impl Log for CopyDisk {
                 self.remembered.store(&self.dir)?;
             }
         }
-        let syncs = self.durability == Durability::Always
+        let syncs = self.config.durability == Durability::Always
             || write.entries.iter().any(|entry| *entry.data == self.barrier);
         for entry in &write.entries {
             self.log(entry.clone(), syncs)?;
         }
         if syncs && !write.entries.is_empty() {
-            self.engine.sync().map_err(to_io)?;
+            self.sync()?;
         }
         Ok(())
     }
@@ -402,10 +435,7 @@ impl Storage for CopyDisk {
 
     /// What is applied now. How the other copy gets it is up to the host.
     fn snapshot(&self, index: u64, to: u64) -> RaftResult<Snapshot> {
-        let (mut position, members) = (self.applied.0, &self.applied.1);
-        if planted::is(Bug::FillSkipsLastWrites) {
-            position.index = self.entries.last_index();
-        }
+        let (position, members) = (self.applied.0, &self.applied.1);
         if position.index < index {
             return Err(RaftError::Store(StorageError::SnapshotTemporarilyUnavailable));
         }

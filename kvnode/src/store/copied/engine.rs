@@ -6,10 +6,12 @@ use std::sync::Arc;
 use std::sync::mpsc::{SyncSender, sync_channel};
 
 use bytes::Bytes;
+use parking_lot::Mutex;
 use planted::Bug;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::entries::barrier;
+use super::read_watch::ReadWatch;
 use crate::store::engine::{Change, DiskEngine, Engine, ReadFailures, Scan, Table, encode_changes};
 use crate::store::lease::Lease;
 use crate::store::{Durability, StoreError};
@@ -26,7 +28,10 @@ pub(crate) struct CopiedEngine {
     pub(super) disk: Arc<DiskEngine>,
     pub(super) durability: Durability,
     pub(super) proposals: UnboundedSender<Proposal>,
-    pub(super) lease: Arc<Lease>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) reads: ReadWatch,
+    /// The free bytes of the other copies that answer.
+    pub(crate) free_elsewhere: Mutex<Vec<u64>>,
 }
 
 impl CopiedEngine {
@@ -43,7 +48,7 @@ impl CopiedEngine {
 
 impl Engine for CopiedEngine {
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        self.disk.get(table, key)
+        self.reads.during(|| self.disk.get(table, key))
     }
 
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
@@ -52,6 +57,11 @@ impl Engine for CopiedEngine {
 
     fn commit(&self, changes: &[Change], _sync: bool) -> Result<(), StoreError> {
         self.disk.wait_for_room()?;
+        if planted::is(Bug::ClockLimitNotInLog)
+            && matches!(changes, [Change::Put(_, key, _)] if key == "version limit")
+        {
+            return self.disk.apply(changes, self.disk.last_position());
+        }
         let mut entry = Vec::new();
         encode_changes(changes, &mut entry);
         self.propose(entry)
@@ -78,12 +88,12 @@ impl Engine for CopiedEngine {
         self.disk.work_bytes()
     }
 
-    fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
-        self.disk.manage_space(is_full)
-    }
-
+    /// What a majority has: one full disk refuses no write, and two do before they stop the group.
     fn free_bytes(&self) -> Result<u64, StoreError> {
-        self.disk.free_bytes()
+        let mut all = self.free_elsewhere.lock().clone();
+        all.push(self.disk.free_bytes()?);
+        all.sort_unstable();
+        Ok(all[(all.len() - 1) / 2])
     }
 
     fn read_failures(&self) -> ReadFailures {

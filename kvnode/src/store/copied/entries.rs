@@ -7,7 +7,7 @@ use copies::{Entry, EntryType};
 use crate::store::engine::{Change, Place, Position, Table, decode_changes, encode_changes};
 
 /// Entries of so many bytes are kept in memory, for copies that are almost up to date.
-const MAX_RECENT_BYTES: usize = 16 << 20;
+const MAX_RECENT_BYTES: usize = 4 << 20;
 /// In [`Table::Meta`], in entries alone: a change of the members, as the library needs it.
 const CHANGE_KEY: &[u8] = b"change of members";
 /// In [`Table::Meta`], in entries alone: all up to such an entry has to be on disk.
@@ -35,15 +35,22 @@ impl Entries {
     pub(super) fn recovered(in_tables: Position, written: Vec<(Position, Place)>) -> Self {
         let mut entries = Self::after(in_tables);
         for (position, place) in written {
-            if (entries.first_index()..=entries.last_index() + 1).contains(&position.index) {
+            if position.index == in_tables.index + 1 && !entries.reach(position.index) {
+                entries = Self::after(in_tables);
+            }
+            if entries.reach(position.index) {
                 entries.truncate(position.index);
                 entries.places.push_back((position.term, place));
             } else {
                 entries = Self::after(position);
             }
         }
-        let reaches = entries.first_index()..=entries.last_index() + 1;
-        if reaches.contains(&(in_tables.index + 1)) { entries } else { Self::after(in_tables) }
+        if entries.reach(in_tables.index + 1) { entries } else { Self::after(in_tables) }
+    }
+
+    /// Whether an entry with this index would leave no gap.
+    fn reach(&self, index: u64) -> bool {
+        (self.first_index()..=self.last_index() + 1).contains(&index)
     }
 
     pub(super) const fn first_index(&self) -> u64 {
@@ -78,12 +85,12 @@ impl Entries {
     pub(super) fn push(&mut self, entry: Entry, place: Place) {
         self.truncate(entry.index);
         self.places.push_back((entry.term, place));
-        self.n_recent_bytes += entry.data.len();
+        self.n_recent_bytes += n_bytes(&entry);
         self.recent.push_back(entry);
         while self.n_recent_bytes > MAX_RECENT_BYTES
             && let Some(oldest) = self.recent.pop_front()
         {
-            self.n_recent_bytes -= oldest.data.len();
+            self.n_recent_bytes -= n_bytes(&oldest);
         }
     }
 
@@ -91,7 +98,7 @@ impl Entries {
         let n_kept = index.saturating_sub(self.first_index());
         self.places.truncate(usize::try_from(n_kept).unwrap_or(usize::MAX));
         while self.recent.back().is_some_and(|last| last.index >= index) {
-            self.n_recent_bytes -= self.recent.pop_back().map_or(0, |last| last.data.len());
+            self.n_recent_bytes -= self.recent.pop_back().map_or(0, |last| n_bytes(&last));
         }
     }
 
@@ -104,9 +111,13 @@ impl Entries {
             self.before = Position { index: self.before.index + 1, term };
         }
         while self.recent.front().is_some_and(|first| first.index <= self.before.index) {
-            self.n_recent_bytes -= self.recent.pop_front().map_or(0, |first| first.data.len());
+            self.n_recent_bytes -= self.recent.pop_front().map_or(0, |first| n_bytes(&first));
         }
     }
+}
+
+fn n_bytes(entry: &Entry) -> usize {
+    size_of::<Entry>() + entry.data.len()
 }
 
 /// An entry without changes; see [`BARRIER_KEY`].
@@ -177,9 +188,9 @@ mod tests {
             recovered(&[(3, 1), (4, 1), (5, 2)]),
             [(3, Some(1)), (4, Some(1)), (5, Some(2))]
         );
-        // Tables of another copy have come since.
         assert_eq!(recovered(&[(1, 1), (2, 1)]), [(4, Some(1))]);
-        assert_eq!(recovered(&[(1, 1), (2, 1), (5, 3)]), [(4, Some(1))], "it is refused");
+        // The oldest journal begins among entries that gave way later.
+        assert_eq!(recovered(&[(7, 1), (8, 1), (5, 3)]), [(4, Some(1)), (5, Some(3))]);
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::path::Path;
 use copies::CopyId;
 use serde::{Deserialize, Serialize};
 
-use crate::store::durable_file::{if_there, replace};
+use crate::store::durable_file::{if_there, replace, sync_dir};
 use crate::store::error::OpenError;
 
 const FILE: &str = "copy.json";
@@ -17,8 +17,8 @@ const FORMAT: u32 = 1;
 pub(super) struct Remembered {
     format: u32,
     pub(super) copy: CopyId,
-    /// That of all copies with one common log; 0 while it has nothing of it.
-    pub(super) group: u64,
+    #[serde(flatten)]
+    pub(super) seat: Seat,
     pub(super) content: Content,
     pub(super) term: u64,
     /// 0 is nobody.
@@ -27,13 +27,22 @@ pub(super) struct Remembered {
     pub(super) committed: u64,
 }
 
+/// Where a copy belongs. Its directory is of no use anywhere else: it would bring other data, or
+/// vote twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    /// The random id of all copies with one common log.
+    pub group: u64,
+    /// The name of its host.
+    #[serde(default)]
+    pub host: String,
+}
+
 /// What the store beside it is worth.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Content {
-    /// That of the only copy, which is about to be the first of several.
-    Alone,
-    /// Nothing yet, or a part of what another copy has.
+    /// Nothing: it has to get what another copy has.
     Empty,
     /// What is committed, as far as it has come here.
     Whole,
@@ -41,8 +50,8 @@ pub(super) enum Content {
 
 impl Remembered {
     /// A new copy.
-    pub(super) const fn new(copy: CopyId, content: Content) -> Self {
-        Self { format: FORMAT, copy, group: 0, content, term: 1, vote: 0, committed: 0 }
+    pub(super) const fn new(copy: CopyId, seat: Seat, content: Content) -> Self {
+        Self { format: FORMAT, copy, seat, content, term: 1, vote: 0, committed: 0 }
     }
 
     /// What is in this directory; `None` where it never had one of several copies.
@@ -62,7 +71,8 @@ impl Remembered {
 
     /// Forgets it.
     pub(super) fn remove(dir: &Path) -> std::io::Result<()> {
-        if_there(std::fs::remove_file(dir.join(FILE))).map(drop)
+        if_there(std::fs::remove_file(dir.join(FILE)))?;
+        sync_dir(dir)
     }
 
     /// Keeps it, in the place of what was there. On disk after this.

@@ -82,6 +82,8 @@ pub(super) fn recover_log(
         let read = Before { number, end, is_on_disk: true };
         if end > HEAD_BYTES as u64 {
             recovered.before = read;
+            // This one follows on them, empty as they are.
+            useless.clear();
         } else {
             useless.push(number);
         }
@@ -151,9 +153,7 @@ fn read(
         let at = reader.at;
         return damaged(format!("the commit at byte {at} is damaged, and later ones are not"));
     }
-    if reader.changes_end > HEAD_BYTES {
-        reader.write_again(path).map_err(io_error)?;
-    }
+    reader.write_again(path).map_err(io_error)?;
     let last = Some(reader.last).filter(|last| *last > Position::default());
     Ok(Some(Journal { end: reader.changes_end as u64, last }))
 }

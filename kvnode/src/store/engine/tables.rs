@@ -27,6 +27,7 @@ use parking_lot::RwLock;
 use shell::open_files::{self, Purpose};
 
 use super::Table;
+use super::checkpoint::Checkpoint;
 use super::memtable::{Entries, Key, Memtable};
 use super::merge::Source;
 use super::table_list::{NEWEST, Tree};
@@ -106,8 +107,9 @@ impl Tables {
     /// write, each a half: one has the processor while the other waits for the disk.
     pub(super) fn write_out(&self, memtable: &Memtable, in_haste: bool) -> Result<(), StoreError> {
         self.write(|| {
-            for (table, tree) in Table::ALL.into_iter().zip(&self.trees) {
-                let number = self.numbers.next();
+            // The last one says up to which commit all of them are complete.
+            for table in [Table::Records, Table::Expiry, Table::Heads, Table::Meta] {
+                let (tree, number) = (&self.trees[table as usize], self.numbers.next());
                 let tables = memtable.with_entries(table, |entries| {
                     if in_haste && entries.len() >= MIN_SHARED {
                         write_halves(&tree.lsm, entries, number)
@@ -254,6 +256,12 @@ impl Tables {
                 let _ = std::fs::remove_file(tree.path().join(TABLES_FOLDER).join(id.to_string()));
             }
         }
+    }
+
+    /// The files of all trees at one moment. Waits for whoever writes tables.
+    pub(super) fn checkpoint(&self) -> std::io::Result<Checkpoint> {
+        let _alone = self.writing.write();
+        Checkpoint::of(Table::ALL.into_iter().zip(&self.trees))
     }
 
     /// The most tables of any tree that a read has to look at one after the other.

@@ -27,7 +27,7 @@ use super::lsm_error::describe;
 use crate::store::OpenError;
 
 /// Names the newest list of tables.
-const CURRENT_FILE: &str = "current";
+pub(super) const CURRENT_FILE: &str = "current";
 /// Files whose names begin so are passed over by lsm-tree.
 const PASSED_OVER: &str = "._";
 const TRAILER_BYTES: usize = 38;

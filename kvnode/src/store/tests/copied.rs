@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use copies::{ConfState, Entry, Log as _, ServerCopy, Snapshot, Storage as _, TICK, Write};
+use copies::{Entry, Log as _, ServerCopy, Storage as _, TICK, Trouble, Write};
 
 use super::*;
 use crate::store::engine::encode_changes;
@@ -15,14 +15,58 @@ const SMALL: StoreConfig = StoreConfig {
     ..StoreConfig::small(Durability::Always)
 };
 
-pub(super) fn open(dir: &Path) -> CopyDisk {
-    let on_failure: OnFailure = Arc::new(|error| eprintln!("{error}"));
-    CopyDisk::open(dir, SMALL, &on_failure).unwrap()
+fn on_failure() -> OnFailure {
+    Arc::new(|error| eprintln!("{error}"))
 }
 
-/// A server of one copy with this record, and no others.
+fn seat(group: u64, host: &str) -> Seat {
+    Seat { group, host: host.to_owned() }
+}
+
+fn open(dir: &Path) -> CopyDisk {
+    CopyDisk::open(dir, SMALL, &on_failure()).unwrap()
+}
+
+fn join(dir: &Path) -> CopyDisk {
+    CopyDisk::join(dir, &seat(1, "b"), SMALL, &on_failure()).unwrap()
+}
+
+/// Makes a store the first copy of a group.
+pub(super) fn found(dir: &Path) -> CopyDisk {
+    CopyDisk::found(dir, seat(1, "a"), SMALL, &on_failure()).unwrap();
+    open(dir)
+}
+
+/// A group of one copy with one record.
 fn alone(dir: &Path) {
     Store::open(dir, SMALL).unwrap().commit(&[put(0)]).unwrap();
+    found(dir);
+}
+
+fn entry_of(op: &Op) -> Vec<u8> {
+    let (records, mut entry) = (Records::new(Arc::new(MemoryEngine::default())), Vec::new());
+    encode_changes(&records.changes([op]), &mut entry);
+    entry
+}
+
+/// Brings the files of one copy to another.
+fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
+    let (mut checkpoint, mut staging) = (from.files().checkpoint()?, to.files().stage(0)?);
+    while let Some(piece) = from.files().read(&mut checkpoint)? {
+        staging.add(piece)?;
+    }
+    staging.finish()?;
+    to.staged = Some(staging);
+    Ok(())
+}
+
+/// Fills the copy in this directory, and opens it again.
+fn fill(from: &CopyDisk, dir: &Path) -> CopyDisk {
+    let mut to = join(dir);
+    stage(from, &mut to).unwrap();
+    to.write(&Write { tables: from.snapshot(0, to.id()).ok(), ..Write::default() }).unwrap();
+    drop(to);
+    join(dir)
 }
 
 fn put(n: u32) -> Op {
@@ -31,7 +75,7 @@ fn put(n: u32) -> Op {
 
 /// What the server would see of it.
 fn content(disk: &CopyDisk) -> Model {
-    let engine = disk.engine(tokio::sync::mpsc::unbounded_channel().0, Arc::default());
+    let engine = disk.engine(tokio::sync::mpsc::unbounded_channel().0);
     all(&Store::without_thread(Arc::new(engine), SMALL))
 }
 
@@ -66,10 +110,7 @@ impl Group {
     }
 
     fn commit(&mut self, op: &Op) {
-        let records = Records::new(Arc::new(MemoryEngine::default()));
-        let mut entry = Vec::new();
-        encode_changes(&records.changes([op]), &mut entry);
-        self.copy.propose(entry).unwrap();
+        self.copy.propose(entry_of(op)).unwrap();
         self.write();
     }
 }
@@ -77,17 +118,12 @@ impl Group {
 #[test]
 fn a_server_of_one_copy_becomes_the_first_of_several() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(!is_alone(dir.path(), false).unwrap() && is_alone(dir.path(), true).unwrap());
-    alone(dir.path());
-    assert!(is_alone(dir.path(), false).unwrap() && !is_copy_with_data(dir.path()));
-    assert!(is_alone_with_data(dir.path()));
+    assert_eq!(holds(dir.path()).unwrap(), Holds::Nothing);
+    Store::open(dir.path(), SMALL).unwrap().commit(&[put(0)]).unwrap();
+    assert_eq!(holds(dir.path()).unwrap(), Holds::Alone);
     let before = all(&Store::open(dir.path(), SMALL).unwrap());
-    let disk = open(dir.path());
-    assert_eq!(content(&disk), before);
-    assert!(!disk.is_empty() && is_copy_with_data(dir.path()));
-    assert!(!is_alone_with_data(dir.path()));
-    drop(disk);
-    assert!(!is_alone(dir.path(), true).unwrap());
+    assert_eq!(content(&found(dir.path())), before);
+    assert_eq!(holds(dir.path()).unwrap(), Holds::Copy(seat(1, "a")));
     let refusal = Store::open(dir.path(), SMALL).err().unwrap().to_string();
     assert!(refusal.contains("one of several copies"), "{refusal}");
 }
@@ -110,6 +146,21 @@ fn what_is_committed_is_there_after_each_start() {
         first_index = group.copy.log().first_index().unwrap();
     }
     assert!(first_index > 300, "old entries are gone: {first_index}");
+}
+
+#[test]
+fn an_empty_journal_between_others_outlives_each_start() {
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path());
+    let mut group = Group::start(dir.path());
+    for _new_copy in 0..2 {
+        group.copy.log().files().checkpoint().unwrap();
+    }
+    group.commit(&put(1));
+    drop(group);
+    for _start in 0..2 {
+        assert_eq!(content(Group::start(dir.path()).copy.log()).len(), 2);
+    }
 }
 
 /// Keys 0 to 21, in tables and in the log.
@@ -161,30 +212,143 @@ fn entries_give_way_to_those_of_a_later_leader() {
 }
 
 #[test]
-fn an_empty_copy_is_filled_or_begins_anew() {
+fn tables_hold_nothing_that_is_not_committed() {
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path());
+    let mut disk = open(dir.path());
+    let (index, data) = (disk.last_index().unwrap() + 1, entry_of(&put(1)).into());
+    let entries = vec![Entry { index, term: 2, data, ..Entry::default() }];
+    disk.write(&Write { entries, ..Write::default() }).unwrap();
+    disk.files().checkpoint().unwrap();
+    drop(disk);
+    let disk = open(dir.path());
+    assert_eq!((content(&disk).len(), disk.last_index().unwrap()), (1, index));
+}
+
+#[test]
+fn a_copy_is_filled_whole_or_stays_as_it_was() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
-    let mut group = Group::start(dir.path());
-    (1..100).for_each(|n| group.commit(&put(n)));
+    let (mut group, mut ids) = (Group::start(dir.path()), Vec::new());
+    for round in 0..2 {
+        (1..100).for_each(|n| group.commit(&put(100 * round + n)));
+        let (applied, members, leader) =
+            (group.copy.applied(), group.copy.members(), group.copy.log());
+        let mut killed = join(other.path());
+        let before = content(&killed);
+        stage(leader, &mut killed).unwrap();
+        std::mem::forget(killed.staged.take());
+        ids.push(killed.id());
+        drop(killed);
+        assert_eq!(content(&join(other.path())), before);
+        assert!(!other.path().join("incoming").exists());
 
-    let first = open(other.path());
-    let first_id = first.id();
-    group.copy.log().content().pieces().for_each(|it| first.content().add(it.unwrap()).unwrap());
-    drop(first);
-    let mut disk = open(other.path());
-    assert!(disk.is_empty() && disk.id() != first_id && content(&disk).is_empty());
+        let disk = fill(leader, other.path());
+        assert_eq!(content(&disk), content(leader));
+        assert_eq!(
+            (disk.in_tables(), disk.initial_state().unwrap().conf_state),
+            (applied, members)
+        );
+        ids.push(disk.id());
+    }
+    assert!(ids[0] != ids[1], "without data it is another copy at each start");
+    assert_eq!(ids[1], ids[3]);
+    assert!(join(other.path()).files().stage(u64::MAX).is_err());
+}
 
-    group.copy.log().content().pieces().for_each(|it| disk.content().add(it.unwrap()).unwrap());
-    let mut tables: Snapshot = group.copy.log().snapshot(0, disk.id()).unwrap();
-    let members = ConfState { learners: vec![disk.id()], ..group.copy.members() };
-    tables.mut_metadata().set_conf_state(members.clone());
-    disk.write(&Write { tables: Some(tables), ..Write::default() }).unwrap();
-    let id = disk.id();
-    drop(disk);
-    let disk = open(other.path());
-    assert!(!disk.is_empty() && disk.id() == id);
-    assert_eq!(disk.initial_state().unwrap().conf_state, members);
-    assert_eq!(content(&disk), content(group.copy.log()));
+#[test]
+fn damage_does_not_spread_to_a_new_copy() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    alone(dir.path());
+    let disk = open(dir.path());
+    let table = std::fs::read_dir(dir.path().join("engine/1/tables")).unwrap().next();
+    let table = table.unwrap().unwrap().path();
+    let mut bytes = std::fs::read(&table).unwrap();
+    bytes[100] ^= 1;
+    std::fs::write(table, bytes).unwrap();
+    let error = stage(&disk, &mut join(other.path())).unwrap_err();
+    assert!(matches!(error, StoreError::Unreadable { .. }), "{error}");
+    assert_eq!(disk.maintain().unwrap().1, Some(Trouble::Unreadable));
+}
+
+#[test]
+fn a_directory_is_refused_and_never_deleted_where_it_does_not_belong() {
+    let host = tempfile::tempdir().unwrap();
+    let dir = host.path().join("store");
+    let refusal =
+        |seat| CopyDisk::join(&dir, &seat, SMALL, &on_failure()).err().unwrap().to_string();
+    drop(Store::open(&dir, SMALL).unwrap());
+    assert!(refusal(seat(1, "a")).contains("none of this server's copies"));
+    found(&dir);
+    assert!(refusal(seat(2, "a")).contains("another cluster"));
+    assert!(refusal(seat(1, "b")).contains("the copy of host a"));
+    let aside = discard_copy(&dir, 2).unwrap().unwrap();
+    assert_eq!(holds(&aside).unwrap(), Holds::Copy(seat(1, "a")));
+    assert_eq!(discard_copy(&aside, 1).unwrap(), None);
+    assert_eq!(std::fs::read_dir(host.path()).unwrap().count(), 0);
+}
+
+#[test]
+fn audits_find_a_record_that_differs() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    alone(dir.path());
+    let mut leader = open(dir.path());
+    let (mut follower, mut index) = (fill(&leader, other.path()), leader.last_index().unwrap());
+    for (keys, differ) in [([1, 1], false), ([2, 3], true)] {
+        let mut is_found = false;
+        // The first part begins anywhere, and the next one is all of so small a store.
+        for audit in [leader.audit(), leader.audit()] {
+            for (disk, key) in [&mut leader, &mut follower].into_iter().zip(keys) {
+                let entry =
+                    |index, data: Vec<u8>| Entry { index, data: data.into(), ..Entry::default() };
+                disk.apply(
+                    &[entry(index + 1, entry_of(&put(key))), entry(index + 2, audit.clone())],
+                    None,
+                )
+                .unwrap();
+            }
+            index += 2;
+            assert_eq!(leader.digest.unwrap().index, index);
+            is_found |= leader.digest != follower.digest;
+        }
+        assert_eq!(is_found, differ);
+    }
+}
+
+#[test]
+fn the_next_leader_gives_higher_versions_although_its_clock_is_behind() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    alone(dir.path());
+    let first = open(dir.path());
+    let second = fill(&first, other.path());
+    let mut disks = [first, second];
+    let versions = [(0, 2_000_000), (1, 1_000_000)].map(|(leader, unix_ms)| {
+        let (proposals, mut proposed) = tokio::sync::mpsc::unbounded_channel();
+        let store = Store::without_thread(Arc::new(disks[leader].engine(proposals)), SMALL);
+        let (wall, dir) = (Arc::new(TestClock::default()), dir.path().to_owned());
+        wall.set_ahead(unix_ms);
+        let server = std::thread::spawn(move || {
+            HybridClock::open(&dir, &store, wall).unwrap().next_version()
+        });
+        while let Some(Proposal { entry, done }) = proposed.blocking_recv() {
+            let committed = [Entry { data: entry.into(), ..Entry::default() }];
+            disks.iter_mut().for_each(|disk| disk.apply(&committed, None).unwrap());
+            done.send(()).unwrap();
+        }
+        server.join().unwrap()
+    });
+    assert!(versions[0] < versions[1], "{versions:?}");
+}
+
+#[test]
+fn a_server_has_the_space_that_most_of_its_copies_have() {
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path());
+    let engine = open(dir.path()).engine(tokio::sync::mpsc::unbounded_channel().0);
+    for (others, expected) in [(vec![0, 7], 7), (vec![0], 0), (vec![u64::MAX; 2], u64::MAX)] {
+        *engine.free_elsewhere.lock() = others;
+        assert_eq!(engine.free_bytes().unwrap(), expected);
+    }
 }
 
 #[test]
@@ -192,7 +356,7 @@ fn a_commit_is_done_when_the_copies_have_agreed() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let (proposals, mut proposed) = tokio::sync::mpsc::unbounded_channel();
-    let engine = open(dir.path()).engine(proposals, Arc::default());
+    let engine = open(dir.path()).engine(proposals);
     let changes = [Change::Remove(Table::Records, b"key"[..].into())];
     let mut commit = |answers: bool| {
         std::thread::scope(|scope| {

@@ -88,7 +88,7 @@ fn check(fixture: &str, mut expected: Model) {
         }
         drop(store);
         // The same holds when the server has had several copies in between.
-        copied::open(dir.path()).become_alone().unwrap();
+        copied::found(dir.path()).become_alone().unwrap();
     }
 }
 

@@ -117,6 +117,7 @@ async fn next_captured(queue: Option<&CaptureQueue>, durable: &mut watch::Receiv
 impl Driver {
     /// Greets the target and does what follows, until the handoff is over or the connection is.
     pub(super) async fn session(&mut self) -> anyhow::Result<()> {
+        let address = self.address();
         let context = Arc::clone(&self.context);
         let link = self.connect().await?;
         let now = Instant::now();
@@ -165,6 +166,8 @@ impl Driver {
                     self.send_piece(&mut session, piece)?;
                 }
                 _ = ticks.tick() => {
+                    let has_moved = self.address().is_some_and(|now| Some(now) != address);
+                    anyhow::ensure!(!has_moved, "the target is at another address now");
                     if sends_captured && n_captured_bytes > 0 {
                         context.store.request_sync();
                     }

@@ -21,10 +21,11 @@ use cost::Cost;
 
 const SYNCED_WITHIN: Duration = Duration::from_secs(60);
 /// What is measured unless cells are given.
-const CELLS: [Cell; 3] = [
+const CELLS: [Cell; 4] = [
     Cell { kind: Kind::Get, connections: 50, pipeline: 1, value_bytes: 256 },
     Cell { kind: Kind::SafeSet, connections: 1, pipeline: 1, value_bytes: 256 },
     Cell { kind: Kind::SafeSet, connections: 50, pipeline: 1, value_bytes: 256 },
+    Cell { kind: Kind::SafeSet, connections: 200, pipeline: 1, value_bytes: 256 },
 ];
 
 #[derive(Debug, Args)]

@@ -1,7 +1,6 @@
 //! Shell. Whose a connection is: its socket by the kernel's table, and then the process that has it
 //! open.
 
-use std::fs;
 use std::net::SocketAddrV4;
 
 use super::rules::Party;
@@ -44,14 +43,33 @@ impl Lookup {
     }
 }
 
-/// The number of the socket between these addresses, as proc(5) shows it.
+/// The number of the socket between these addresses, by sock_diag(7). To read the whole table in
+/// /proc would hold up all connections of the proxy for many milliseconds.
+#[cfg(target_os = "linux")]
 fn socket(local: SocketAddrV4, remote: SocketAddrV4) -> Option<SocketNumber> {
-    let [local, remote] = [local, remote].map(|address| {
-        format!("{:08X}:{:04X}", u32::from_ne_bytes(address.ip().octets()), address.port())
-    });
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let line = table.lines().find(|line| line.contains(&format!(" {local} {remote} ")))?;
-    line.split_whitespace().nth(9)?.parse().ok()
+    use rustix::net::{AddressFamily, SocketType, netlink};
+    const BY_FAMILY: [u8; 2] = 20_u16.to_ne_bytes();
+    const INODE_AT: usize = 84;
+    let header = [&72_u32.to_ne_bytes()[..], &BY_FAMILY, &1_u16.to_ne_bytes(), &[0; 8]].concat();
+    // IPv4 and TCP in any state; later any interface and no cookie.
+    let mut request = [&header[..], &[2, 6, 0, 0], &[0xff; 4]].concat();
+    request.extend([local, remote].iter().flat_map(|end| end.port().to_be_bytes()));
+    request
+        .extend([local, remote].iter().flat_map(|end| [&end.ip().octets()[..], &[0; 12]].concat()));
+    request.extend([&[0; 4][..], &[0xff; 8]].concat());
+    let kernel =
+        rustix::net::socket(AddressFamily::NETLINK, SocketType::DGRAM, Some(netlink::SOCK_DIAG));
+    let (kernel, mut answer) = (kernel.ok()?, [0; 512]);
+    rustix::io::write(&kernel, &request)
+        .and_then(|_| rustix::io::read(&kernel, &mut answer))
+        .ok()?;
+    let inode = u32::from_ne_bytes(*answer[INODE_AT..].first_chunk()?);
+    (answer[4..6] == BY_FAMILY).then_some(inode.into())
+}
+
+#[cfg(not(target_os = "linux"))]
+const fn socket(_local: SocketAddrV4, _remote: SocketAddrV4) -> Option<SocketNumber> {
+    None
 }
 
 fn party(process: &Process) -> Option<Party> {
@@ -59,7 +77,7 @@ fn party(process: &Process) -> Option<Party> {
         return Some(Party::Router);
     }
     let name = process.server().filter(|_| process.is("node", ""))?;
-    Some(Party::Server(name.to_owned()))
+    Some(Party::Server(name))
 }
 
 #[cfg(test)]

@@ -30,14 +30,15 @@ pub(super) enum Active {
 }
 
 impl Injector {
-    /// Begins a fault; what it was in words, and what may be seen of it.
+    /// Begins a fault; what it was in words, and what may be seen of it. Its victims are among
+    /// these `servers`.
     pub(super) async fn begin(
         &mut self,
         cluster: &mut LocalCluster,
         number: usize,
         fault: Fault,
+        servers: &[String],
     ) -> anyhow::Result<(String, Vec<outage::Victim>)> {
-        let servers = cluster.running_servers()?;
         if servers.is_empty() {
             // All of them are being started again: nothing is left that could go wrong.
             return Ok(("nothing, as no server runs".to_owned(), vec![]));
@@ -52,15 +53,19 @@ impl Injector {
                 self.launch(cluster)?;
                 (Active::Over, format!("kill -9 of {text}"), vec![outage::Victim::Everything])
             }
-            Fault::Kill(victim) | Fault::Pause(victim) => {
-                let party = party(victim, &servers);
-                let is_kill = matches!(fault, Fault::Kill(_));
-                let signal = if is_kill { Signal::KILL } else { Signal::STOP };
+            Fault::Kill(victim) | Fault::Stop(victim) | Fault::Pause(victim) => {
+                let party = party(victim, servers);
+                let signal = match fault {
+                    Fault::Kill(_) => Signal::KILL,
+                    Fault::Stop(_) => Signal::TERM,
+                    _ => Signal::STOP,
+                };
                 let id = cluster.process_of(&party);
                 // One that is just being started again is as good as killed.
                 let id = id.and_then(|id| send(id, signal).map(|()| id)).ok();
                 let missed = if id.is_some() { "" } else { ", which does not run" };
-                let active = id.filter(|_| !is_kill).map_or(Active::Over, Active::Paused);
+                let active =
+                    id.filter(|_| signal == Signal::STOP).map_or(Active::Over, Active::Paused);
                 (
                     active,
                     format!("{signal:?} of {party}{missed}"),
@@ -68,7 +73,7 @@ impl Injector {
                 )
             }
             Fault::Link { from, to, is_mutual, effect } => {
-                let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, &servers)));
+                let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, servers)));
                 let victims = victims_of_link(&from, &to);
                 let text = format!("{effect:?} from {from:?} to {to:?}, mutual: {is_mutual}");
                 let back = Rule { from: to.clone(), to: from.clone(), effect };

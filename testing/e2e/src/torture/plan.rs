@@ -16,8 +16,6 @@ const MAX_SERVERS: u32 = 6;
 const MAX_CHANGES: u32 = 5;
 /// How long nothing happens at the beginning of a round.
 const QUIET: Duration = Duration::from_millis(500);
-/// Between two faults of which only one is to be there at a time.
-const APART: Duration = Duration::from_secs(3);
 /// Of so many faults that take time, one takes longer than any time-out.
 const LONG_EVERY: u32 = 4;
 /// Longer than any time-out of routers and servers.
@@ -49,10 +47,18 @@ pub(super) struct Options {
     /// Something goes wrong in every round.
     #[arg(long)]
     no_calm: bool,
-    /// Only servers are killed or stand still, one after the other.
+    /// In the place of faults at any time, so many a round that three copies have to hide: one
+    /// after the other, while keys move. It is measured for how long a key has no answer.
+    #[arg(long, default_value_t = 0, requires = "copies")]
+    pub(super) failovers: u32,
+    /// Copies ask each other before each command.
     #[arg(long)]
-    servers_only: bool,
-    /// The most things that go wrong in a round; with --servers-only all of them do.
+    pub(super) no_leases: bool,
+    /// Data lies in memory where root can have that, so that no other user of the disk causes a
+    /// failover.
+    #[arg(long)]
+    pub(super) in_memory: bool,
+    /// The most things that go wrong in a round.
     #[arg(long, default_value_t = 3)]
     faults: u32,
     /// Seconds of a round at the least.
@@ -64,6 +70,9 @@ pub(super) struct Options {
     /// How many clients.
     #[arg(long, default_value_t = 8)]
     pub(super) clients: u16,
+    /// Print what happened in each round.
+    #[arg(long)]
+    pub(super) verbose: bool,
     /// Where failures are written down.
     #[arg(long, default_value = "target/torture")]
     pub(super) failures: PathBuf,
@@ -76,6 +85,8 @@ pub(super) enum Nemesis {
     None,
     /// SIGKILL.
     Kill,
+    /// SIGTERM to a server.
+    Stop,
     /// SIGSTOP, and later SIGCONT.
     Pause,
     /// Bytes wait for the end, or connections break; one way or both ways.
@@ -105,6 +116,8 @@ pub(super) enum Fault {
     Kill(Victim),
     /// All of them do.
     KillAll,
+    /// A process is asked to end.
+    Stop(Victim),
     /// A process stands still.
     Pause(Victim),
     /// What one sends to another suffers this; each is anybody where none is named.
@@ -118,6 +131,7 @@ impl Fault {
     pub(super) const fn nemesis(&self) -> Nemesis {
         match self {
             Self::Kill(_) | Self::KillAll => Nemesis::Kill,
+            Self::Stop(_) => Nemesis::Stop,
             Self::Pause(_) => Nemesis::Pause,
             Self::Link { effect: Effect::Hold | Effect::Reset, .. } => Nemesis::Partition,
             Self::Link { effect: Effect::Delay(_) | Effect::Throttle(_), .. } => Nemesis::Slow,
@@ -186,9 +200,13 @@ impl Options {
     pub(super) fn life(&self, number: u32) -> Life {
         let mut random = self.random(u64::from(number) << 32);
         Life {
-            servers: 2 + u16::try_from(random.below(3)).unwrap_or(0),
+            servers: (2 + u16::try_from(random.below(3)).unwrap_or(0)).max(self.copies),
             durability: if random.once_in(2) { "always" } else { "everysec" },
-            bytes_per_second: *random.one_of(&[150_000, 400_000, 2_000_000, 1_000_000_000]),
+            bytes_per_second: match self.failovers {
+                0 => *random.one_of(&[150_000, 400_000, 2_000_000, 1_000_000_000]),
+                // A slower move holds writers back, which would be measured as a pause.
+                _ => 2_000_000,
+            },
         }
     }
 
@@ -198,18 +216,12 @@ impl Options {
         let seed = random.next();
         let (mut faults, mut events) = (Vec::new(), Vec::new());
         let is_calm = !self.no_calm && random.once_in(10);
-        let n_faults = match self.faults {
-            faults if self.servers_only => faults,
-            _ if is_calm => 0,
-            faults => 1 + random.below(faults),
-        };
-        for number in 0..n_faults {
+        let n_faults =
+            if is_calm || self.failovers > 0 { 0 } else { 1 + random.below(self.faults) };
+        for _ in 0..n_faults {
             let Some(fault) = self.fault(&mut random) else { continue };
-            let (index, mut begin) = (faults.len(), self.moment(&mut random));
-            let mut length = length(fault, &mut random);
-            if self.servers_only {
-                (begin, length) = (QUIET + APART * number, length.min(APART / 2));
-            }
+            let (index, begin) = (faults.len(), self.moment(&mut random));
+            let length = length(fault, &mut random);
             faults.push(fault);
             events.push((begin, Event::Begin(index)));
             events.push((begin + length, Event::End(index)));
@@ -218,12 +230,12 @@ impl Options {
             let change = match random.below(4) {
                 0 => Change::Add,
                 1 => Change::Remove(random.below(64)),
-                _ => Change::To(size(&mut random)),
+                _ => Change::To(size(&mut random).max(self.copies)),
             };
             events.push((self.moment(&mut random), Event::Change(change)));
         }
         events.sort_by_key(|(at, _)| *at);
-        Round { number, seed, faults, events, servers_at_end: size(&mut random) }
+        Round { number, seed, faults, events, servers_at_end: size(&mut random).max(self.copies) }
     }
 
     fn moment(&self, random: &mut Random) -> Duration {
@@ -232,13 +244,23 @@ impl Options {
         QUIET + Duration::from_millis(u64::from(random.below(span)))
     }
 
+    /// Of a failover: what happens to a process, and to all its connections alike.
+    pub(super) fn fault_of(&self, victim: Victim, random: &mut Random) -> Option<Fault> {
+        Some(match self.fault(random)? {
+            Fault::Kill(_) | Fault::KillAll => Fault::Kill(victim),
+            Fault::Stop(_) => Fault::Stop(victim),
+            Fault::Pause(_) => Fault::Pause(victim),
+            Fault::Link { effect, .. } => {
+                Fault::Link { from: Some(victim), to: None, is_mutual: true, effect }
+            }
+            Fault::FullDisk { .. } => return None,
+        })
+    }
+
     fn fault(&self, random: &mut Random) -> Option<Fault> {
         Some(match random.one_of(&self.nemesis) {
             Nemesis::None => return None,
-            Nemesis::Kill | Nemesis::Pause if self.servers_only => {
-                let victim = Victim::Server(random.below(64));
-                if random.once_in(2) { Fault::Kill(victim) } else { Fault::Pause(victim) }
-            }
+            Nemesis::Stop => Fault::Stop(Victim::Server(random.below(64))),
             Nemesis::Kill if random.once_in(6) => Fault::KillAll,
             Nemesis::Kill => Fault::Kill(victim(random)),
             Nemesis::Pause => Fault::Pause(victim(random)),
@@ -285,7 +307,7 @@ fn link(random: &mut Random, effects: [Effect; 2]) -> Fault {
 /// How long a fault goes on.
 fn length(fault: Fault, random: &mut Random) -> Duration {
     match fault {
-        Fault::Kill(_) | Fault::KillAll => Duration::ZERO,
+        Fault::Kill(_) | Fault::KillAll | Fault::Stop(_) => Duration::ZERO,
         _ if random.once_in(LONG_EVERY) => LONG,
         _ => Duration::from_millis(u64::from(200 + random.below(5_000))),
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::time::Duration;
 
 use super::plan::Nemesis;
 use crate::client_error::ErrorKind;
@@ -22,8 +23,10 @@ pub(super) struct Summary {
     pub(super) faults: BTreeMap<Nemesis, u64>,
     /// Errors that clients saw; each is explained by a fault.
     pub(super) errors: BTreeMap<ErrorKind, u64>,
-    /// The longest operation of each round, in milliseconds.
-    pub(super) longest_ms: Vec<u64>,
+    /// Of each failover: the longest time for which a key had no answer.
+    pub(super) pauses: Vec<Duration>,
+    /// Failovers that began during a change of size.
+    pub(super) during_moves: u32,
     /// Connections through the proxy, and those of which nobody knows who made them.
     pub(super) connections: (u64, u64),
     /// What must not be: a line each.
@@ -32,13 +35,10 @@ pub(super) struct Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut longest = self.longest_ms.clone();
-        longest.sort_unstable();
         write!(
             f,
             "{} s: {} rounds on {} clusters, {} operations, {} keys judged, {} changes of size, \
-             faults {:?}, errors {:?}, the longest operation of a round {} ms in the middle and \
-             {} ms at most, {} of {} connections unknown, {} violations",
+             faults {:?}, errors {:?}, {} of {} connections unknown, {} violations",
             self.seconds,
             self.rounds,
             self.lives,
@@ -47,11 +47,21 @@ impl fmt::Display for Summary {
             self.changes,
             self.faults,
             self.errors,
-            longest.get(longest.len() / 2).copied().unwrap_or(0),
-            longest.last().copied().unwrap_or(0),
             self.connections.1,
             self.connections.0,
             self.violations.len()
+        )?;
+        let mut pauses = self.pauses.clone();
+        pauses.sort_unstable();
+        let at =
+            |percent: usize| pauses.get((pauses.len() * percent).div_ceil(100).checked_sub(1)?);
+        let [Some(p50), Some(p99), Some(most)] = [50, 99, 100].map(at) else { return Ok(()) };
+        write!(
+            f,
+            "; {} failovers, {} during a change of size: no answer for {p50:.2?} (median), \
+             {p99:.2?} (p99), {most:.2?} at most",
+            pauses.len(),
+            self.during_moves
         )
     }
 }

@@ -1,6 +1,8 @@
 //! Shell. One round: clients at work while things go wrong and the size changes; then everything is
 //! well again, the cluster comes to rest, and every key is judged.
 
+mod failovers;
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -122,7 +124,10 @@ pub(super) async fn run(
     let rings = Rings::watch(&stage.cluster.data);
     let clients = Clients::start(plan, &stage.cluster.resp, &history);
     let transfers = Transfers::start(&stage.cluster.resp);
-    let mut outages = drive(stage, options, round).await?;
+    let mut outages = match options.failovers {
+        0 => drive(stage, options, round).await?,
+        _ => failovers::drive(stage, options, round).await?,
+    };
     serve_again(stage, &mut outages).await?;
     let rested = rest(stage, options, round).await;
     stage.summary.operations += clients.operations();
@@ -134,8 +139,6 @@ pub(super) async fn run(
     tokio::time::sleep(MAX_LIFE).await;
     let mut client = stage.cluster.client().await?;
     let found = read_all(&mut client, &mut history).await.context("the last read")?;
-    let took = history.entries.iter().map(|(_, operation)| operation.answered - operation.called);
-    stage.summary.longest_ms.push(took.max().unwrap_or(0) / 1_000_000);
     let (keys, violations) = history.judge();
     stage.summary.keys += keys;
     if !violations.is_empty() {
@@ -164,7 +167,8 @@ async fn drive(
             Event::Begin(number) => {
                 let Some(fault) = round.faults.get(*number) else { continue };
                 let from_ms = unix_ms();
-                let begin = stage.injector.begin(stage.cluster, *number, *fault);
+                let servers = stage.cluster.running_servers()?;
+                let begin = stage.injector.begin(stage.cluster, *number, *fault, &servers);
                 let (text, victims) = begin.await?;
                 stage.story.tell(&format!("[{number}] {text}"));
                 begun.insert(*number, (victims, from_ms));

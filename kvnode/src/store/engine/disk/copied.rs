@@ -5,12 +5,13 @@ use std::path::Path;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use planted::Bug;
 
 use super::{DiskEngine, MAX_FULL, last_in_tables};
 use crate::store::engine::frame::Position;
 use crate::store::engine::journal::{Place, read_body};
 use crate::store::engine::recovery::recover_log;
-use crate::store::engine::{Change, Engine as _};
+use crate::store::engine::{Change, Checkpoint, Engine as _};
 use crate::store::{OnFailure, OpenError, StoreConfig, StoreError};
 
 /// A copy cannot slow down the leader. It waits only where it is so far behind.
@@ -109,13 +110,31 @@ impl DiskEngine {
         let mut log = self.shared.log.lock();
         log.applied = position;
         log.go_on_after(position);
-        self.shared.begin_memtable(&mut log)?;
         drop(log);
-        let mut work = self.shared.work.lock();
-        let waits = |work: &mut super::Work| {
-            work.stopped.is_none() && !self.shared.memtables.read().full.is_empty()
-        };
-        self.shared.changed.wait_while(&mut work, waits);
+        self.write_all_out()
+    }
+
+    /// Tables with all that is applied by now, and perhaps more.
+    pub(in crate::store) fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
+        if !planted::is(Bug::FillSkipsLastWrites) {
+            self.write_all_out()?;
+        }
+        Ok(self.shared.tables.checkpoint()?)
+    }
+
+    /// About how much it holds, at most.
+    pub(in crate::store) fn n_bytes(&self) -> u64 {
+        let in_memory: u64 =
+            self.shared.memtables.read().newest_first().map(|it| it.n_bytes()).sum();
+        in_memory + self.shared.tables.n_bytes()
+    }
+
+    fn write_all_out(&self) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        let next = shared.begin_memtable(&mut shared.log.lock())?.journal;
+        let is_left = || shared.memtables.read().full.back().is_some_and(|it| it.journal < next);
+        let mut work = shared.work.lock();
+        shared.changed.wait_while(&mut work, |work| work.stopped.is_none() && is_left());
         work.check()
     }
 }

@@ -20,3 +20,16 @@ fn a_failure_in_the_background_is_told_before_the_next_commit() {
     let refused = engine.commit(&[put("key", "value")], false).unwrap_err();
     assert_eq!(refused.to_string(), failure);
 }
+
+/// A copy applies only the entries after those that its tables claim.
+#[test]
+fn tables_claim_no_commit_of_which_a_part_is_missing() {
+    for table in [Table::Records, Table::Expiry, Table::Heads] {
+        let ((dir, tables), memtable) = (new_tables(), Memtable::new(0));
+        memtable.apply(&[Change::Put(table, "key".into(), "value".into())]);
+        memtable.complete_up_to(Position { index: 1, term: 1 });
+        fs::remove_dir_all(dir.path().join(table.dir()).join("tables")).unwrap();
+        tables.write_out(&memtable, false).unwrap_err();
+        assert_eq!(tables.get(Table::Meta, memtable::POSITION_KEY).unwrap(), None, "{table:?}");
+    }
+}

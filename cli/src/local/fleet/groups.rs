@@ -1,0 +1,100 @@
+//! Shell. What the fleet knows of servers with several copies. Each copy is told its roster all
+//! the time, and answers at once when something has changed.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use node_api::{CopyState, NodeClient, Roster, Standing};
+use rebalance::{Copies, CopyPolicy, Status};
+use tokio::time::sleep;
+
+use super::Fleet;
+use crate::local::cluster_file::{ClusterFile, Copy};
+
+/// How long a copy may be silent. Without news it answers after a second.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// Before the next question to one that does not answer.
+const PAUSE: Duration = Duration::from_millis(30);
+
+impl Fleet {
+    pub(super) fn policy<'a>(&self, cluster: &'a ClusterFile) -> CopyPolicy<'a> {
+        let replace_after = self.options.replace_after;
+        CopyPolicy { hosts: &cluster.wanted, copies: cluster.copies.into(), replace_after }
+    }
+
+    /// Asks a copy how it stands, as long as it is one of several.
+    pub(super) async fn ask(self: Arc<Self>, copy: Copy) {
+        let (client, mut rosters) = (NodeClient::new(MAX_SILENCE), self.rosters.subscribe());
+        let mut known = None;
+        while let Some(question) = self.question(&copy) {
+            let outdated = async {
+                while rosters.changed().await.is_ok()
+                    && self.question(&copy).as_ref() == Some(&question)
+                {}
+            };
+            let said = tokio::select! {
+                said = client.copy(&question.0, &question.1, known) => said.ok(),
+                () = outdated => continue,
+            };
+            known = said.as_ref().map(|said| said.generation);
+            self.learn(&copy, said);
+            if known.is_none() {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    /// Where a copy is asked, and what it is told.
+    fn question(&self, copy: &Copy) -> Option<(String, Roster)> {
+        let state = self.state();
+        let copies = &state.cluster.group(&copy.server)?.copies;
+        let address = |port| SocketAddr::new(self.meeting.reached_at, port).to_string();
+        let roster = Roster {
+            addresses: copies.iter().map(|(host, it)| (host.clone(), address(it.copy))).collect(),
+            max_bytes_per_second: state.cluster.max_bytes_per_second,
+            ..state.groups.get(&copy.server)?.roster()
+        };
+        Some((address(copies.get(&copy.host)?.ports.http), roster))
+    }
+
+    fn learn(&self, copy: &Copy, said: Option<CopyState>) {
+        if let Some(group) = self.state().groups.get_mut(&copy.server) {
+            group.learn(&copy.host, said);
+        }
+        self.tell_leader(&copy.server);
+    }
+
+    /// Has everybody use the copy that leads. While none does they may as well wait for the last.
+    pub(super) fn tell_leader(&self, server: &str) {
+        let state = self.state();
+        if let Some(entry) = state.cluster.group(server).filter(|entry| !entry.is_withheld)
+            && let Some(host) = state.groups.get(server).and_then(|group| group.leader())
+            && let Some(leader) = entry.copies.get(host)
+        {
+            self.tell_address(server, leader.ports);
+        }
+    }
+
+    /// The status of the ring, with what is known of the copies.
+    pub(in crate::local) fn with_copies(&self, status: &Status) -> Status {
+        let (state, mut status) = (self.state(), status.clone());
+        let policy = self.policy(&state.cluster);
+        status.reasons.extend(state.groups.values().flat_map(|group| group.reasons()));
+        for server in &mut status.servers {
+            let (name, none) =
+                (&server.name, Copies { wanted: policy.copies, ..Copies::default() });
+            server.copies = match state.groups.get(name) {
+                Some(group) => Some(group.status(policy)),
+                None if state.cluster.group(name).is_some() => Some(none),
+                None => (policy.copies > 1).then(|| Copies {
+                    complete: 1,
+                    leader: Some(name.clone()),
+                    hosts: [(name.clone(), Standing::Complete)].into(),
+                    ..none
+                }),
+            };
+        }
+        status
+    }
+}

@@ -1,0 +1,247 @@
+//! Pure. On which hosts the copies of one server shall be, and the next step there.
+//!
+//! Whoever starts the processes of copies tells a [`CopyGroup`] what they say, and does what it
+//! answers. None of that decides who leads: without it a group only stays where it is.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use node_api::{CopyState, Roster, Standing};
+
+use crate::status::{Copies, LastCopy};
+
+/// After so long a host whose copy was replaced is tried again. The substitute stays until the new
+/// copy there is complete.
+const RETRY_AFTER: Duration = Duration::from_secs(3_600);
+
+/// What holds for all servers.
+#[derive(Clone, Copy, Debug)]
+pub struct CopyPolicy<'a> {
+    /// The hosts that stay, in order. Each is called as the server whose own host it is.
+    pub hosts: &'a [String],
+    /// Of each server.
+    pub copies: usize,
+    /// For so long a copy may be missing before another host gets one.
+    pub replace_after: Duration,
+}
+
+/// One thing to do for a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyStep {
+    /// Start an empty copy on this host.
+    Add(String),
+    /// End the copy on this host, and delete it: nobody counts on it.
+    Remove(String),
+    /// Only the copy on the server's own host is left, as wanted: start it without a group.
+    Dissolve,
+    /// Every copy has lost its data: found a new group. For the ring that is a lost volume.
+    Refound,
+}
+
+/// What is known of the copies of one server.
+#[derive(Debug)]
+pub struct CopyGroup {
+    server: String,
+    /// Those that there are, by their hosts.
+    copies: BTreeMap<String, Known>,
+    /// Until when hosts get no copy while there are others.
+    avoided: BTreeMap<String, Duration>,
+    wanted: Vec<String>,
+    version: u64,
+}
+
+#[derive(Debug, Default)]
+struct Known {
+    /// `None` while it does not answer.
+    said: Option<CopyState>,
+    missing_since: Option<Duration>,
+}
+
+impl CopyGroup {
+    /// Of a server that has copies on these hosts.
+    pub fn new(server: &str, hosts: impl IntoIterator<Item = String>) -> Self {
+        let copies = hosts.into_iter().map(|host| (host, Known::default())).collect();
+        let (server, avoided) = (server.to_owned(), BTreeMap::new());
+        Self { server, copies, avoided, wanted: Vec::new(), version: 0 }
+    }
+
+    /// The copy on this host says this; `None` where it does not answer.
+    pub fn learn(&mut self, host: &str, said: Option<CopyState>) {
+        if let Some(known) = self.copies.get_mut(host) {
+            known.said = said;
+        }
+    }
+
+    /// [`CopyStep::Add`] is done.
+    pub fn added(&mut self, host: &str) {
+        self.copies.insert(host.to_owned(), Known::default());
+    }
+
+    /// [`CopyStep::Remove`] is done.
+    pub fn removed(&mut self, host: &str) {
+        self.copies.remove(host);
+    }
+
+    /// What the copies are told, but for their addresses and the rate.
+    #[must_use]
+    pub fn roster(&self) -> Roster {
+        Roster { version: self.version, wanted: self.wanted.clone(), ..Roster::default() }
+    }
+
+    /// The host whose copy acts as the server.
+    #[must_use]
+    pub fn leader(&self) -> Option<&str> {
+        self.leading().map(|(host, _)| host.as_str())
+    }
+
+    /// Decides where copies shall be at this time of a monotonic clock, and what to do next.
+    pub fn plan(&mut self, policy: CopyPolicy<'_>, now: Duration) -> Option<CopyStep> {
+        self.note_missing(policy.replace_after, now);
+        let wanted = self.placement(policy);
+        if wanted != self.wanted {
+            (self.wanted, self.version) = (wanted, self.version + 1);
+        }
+        if self.leading().is_none() {
+            let n_empty = self.answering().filter(|(_, said)| !said.has_data).count();
+            return (n_empty == self.copies.len()).then_some(CopyStep::Refound);
+        }
+        if let Some(new) = self.wanted.iter().find(|host| !self.copies.contains_key(*host)) {
+            return Some(CopyStep::Add(new.clone()));
+        }
+        if !self.only_wanted_vote() {
+            return None;
+        }
+        match self.copies.keys().find(|host| !self.wanted.contains(host)) {
+            Some(unwanted) => Some(CopyStep::Remove(unwanted.clone())),
+            None => (policy.copies == 1).then_some(CopyStep::Dissolve),
+        }
+    }
+
+    /// How the copies stand.
+    #[must_use]
+    pub fn status(&self, policy: CopyPolicy<'_>) -> Copies {
+        let hosts = self.copies.keys().map(|host| (host.clone(), self.standing(host)));
+        let hosts: BTreeMap<_, _> = hosts.collect();
+        let complete = hosts.values().filter(|it| **it == Standing::Complete).count();
+        let is_placed = self.wanted == self.placement(policy) && self.only_wanted_vote();
+        Copies {
+            wanted: policy.copies,
+            complete,
+            leader: self.leader().map(ToOwned::to_owned),
+            settled: is_placed
+                && policy.copies > 1
+                && [complete, hosts.len()] == [policy.copies; 2],
+            hosts,
+            last: self.last_copy(),
+        }
+    }
+
+    /// What a person should know, with the remedy.
+    #[must_use]
+    pub fn reasons(&self) -> Vec<String> {
+        let server = &self.server;
+        let of_copies = self.copies.iter().filter_map(|(host, known)| {
+            let what = match (&known.said, self.standing(host)) {
+                (Some(CopyState { trouble: Some(trouble), .. }), _) => {
+                    format!("is not well: {trouble}")
+                }
+                (_, Standing::Away) => "does not answer; its log may say why".to_owned(),
+                (_, Standing::Different) => "has other records than the leader; check memory and \
+                    disks of both, and remove the directory `store` of the wrong one"
+                    .to_owned(),
+                _ => return None,
+            };
+            Some(format!("the copy of {server} on {host} {what}"))
+        });
+        let loss = self.last_copy().map(|LastCopy { host, .. }| {
+            format!(
+                "{server} has no copy left but that on {host}: bring another one back, or see what \
+                 it costs to go on without: ringkv accept-loss {server}"
+            )
+        });
+        of_copies.chain(loss).collect()
+    }
+
+    /// The only copy with data that answers, where it cannot lead by itself.
+    #[must_use]
+    pub fn last_copy(&self) -> Option<LastCopy> {
+        let mut with_data = self.answering().filter(|(_, said)| said.has_data);
+        let (host, said) =
+            with_data.next().filter(|(_, it)| !it.leads && it.voters != [it.copy])?;
+        let last = LastCopy { host: host.clone(), leaderless_since_ms: said.leaderless_since_ms };
+        with_data.next().is_none().then_some(last)
+    }
+
+    /// The server's own host and the next ones: few fixed groups lose data far less often than
+    /// random ones. The copies of a server that leaves stay where they are.
+    fn placement(&self, policy: CopyPolicy<'_>) -> Vec<String> {
+        if policy.copies == 1 {
+            return vec![self.server.clone()];
+        }
+        let mut hosts: Vec<&String> = policy.hosts.iter().collect();
+        if let Some(own) = hosts.iter().position(|host| **host == self.server) {
+            hosts.rotate_left(own);
+        } else {
+            hosts.retain(|host| !self.copies.contains_key(*host));
+            hosts.splice(..0, self.copies.keys());
+            hosts.sort_by_key(|host| **host != self.server);
+        }
+        hosts.sort_by_key(|host| self.avoided.contains_key(*host));
+        hosts.into_iter().take(policy.copies).cloned().collect()
+    }
+
+    /// Without a leader no copy is complete, and none is to blame.
+    fn note_missing(&mut self, replace_after: Duration, now: Duration) {
+        self.avoided.retain(|_, until| now < *until);
+        let Some((leader, said)) = self.leading() else { return };
+        let (leader, followers) = (leader.clone(), said.followers.clone());
+        for (host, known) in &mut self.copies {
+            let is_well = known.said.as_ref().is_some_and(|said| said.trouble.is_none());
+            let lags = matches!(followers.get(host), None | Some(Standing::Behind));
+            if *host == leader || is_well && !lags {
+                known.missing_since = None;
+                self.avoided.remove(host);
+            } else if now.saturating_sub(*known.missing_since.get_or_insert(now)) >= replace_after {
+                self.avoided.insert(host.clone(), now + RETRY_AFTER);
+            }
+        }
+    }
+
+    fn standing(&self, host: &str) -> Standing {
+        let Some(said) = self.said(host) else { return Standing::Away };
+        let Some((leader, leading)) = self.leading() else { return Standing::Behind };
+        let votes = said.voters == leading.voters && said.voters.contains(&said.copy);
+        match leading.followers.get(host) {
+            _ if host == leader => Standing::Complete,
+            Some(Standing::Complete) if !votes => Standing::Behind,
+            Some(standing) => *standing,
+            None => Standing::Away,
+        }
+    }
+
+    /// Each of them has to know it: one that does not would ask a deleted copy for its vote.
+    fn only_wanted_vote(&self) -> bool {
+        let said: Option<Vec<_>> = self.wanted.iter().map(|host| self.said(host)).collect();
+        said.is_some_and(|said| {
+            let mut ids: Vec<_> = said.iter().map(|it| it.copy).collect();
+            ids.sort_unstable();
+            said.iter().all(|it| it.roster == self.version && it.voters == ids)
+                && said.iter().any(|it| it.leads)
+        })
+    }
+
+    fn leading(&self) -> Option<(&String, &CopyState)> {
+        self.answering().filter(|(_, said)| said.leads).max_by_key(|(_, said)| said.term)
+    }
+
+    fn said(&self, host: &str) -> Option<&CopyState> {
+        self.copies.get(host)?.said.as_ref()
+    }
+
+    fn answering(&self) -> impl Iterator<Item = (&String, &CopyState)> {
+        self.copies.iter().filter_map(|(host, known)| Some((host, known.said.as_ref()?)))
+    }
+}

@@ -1,0 +1,131 @@
+//! Hosts are letters, and so are the ids of their copies.
+
+use super::CopyStep::{Add, Dissolve, Refound, Remove};
+use super::*;
+
+const REPLACE_AFTER: u64 = 600;
+
+fn names(letters: &str) -> Vec<String> {
+    letters.chars().map(String::from).collect()
+}
+
+fn policy(hosts: &[String], copies: usize) -> CopyPolicy<'_> {
+    CopyPolicy { hosts, copies, replace_after: Duration::from_secs(REPLACE_AFTER) }
+}
+
+fn plan(group: &mut CopyGroup, hosts: &str, copies: usize, seconds: u64) -> Option<CopyStep> {
+    group.plan(policy(&names(hosts), copies), Duration::from_secs(seconds))
+}
+
+/// These answer and keep up with the first of them, and know who votes.
+fn say(group: &mut CopyGroup, answering: &str, voters: &str) {
+    group.copies.values_mut().for_each(|known| known.said = None);
+    for (place, host) in answering.chars().enumerate() {
+        let followers = names(&answering[1..]).into_iter().map(|it| (it, Standing::Complete));
+        let said = CopyState {
+            roster: group.version,
+            copy: host.into(),
+            leads: place == 0,
+            has_data: true,
+            voters: voters.chars().map(u64::from).collect(),
+            followers: followers.collect(),
+            ..CopyState::default()
+        };
+        group.learn(&host.to_string(), Some(said));
+    }
+}
+
+fn said<'a>(group: &'a mut CopyGroup, host: &str) -> &'a mut CopyState {
+    group.copies.get_mut(host).unwrap().said.as_mut().unwrap()
+}
+
+#[test]
+fn copies_are_on_the_own_host_and_the_next_ones() {
+    for (server, present, hosts, copies, expected) in [
+        ("a", "a", "abcde", 3, "abc"),
+        ("d", "d", "abcde", 3, "dea"),
+        ("d", "ade", "abcde", 1, "d"),
+        // It leaves.
+        ("d", "ade", "abc", 3, "dae"),
+        ("d", "d", "abc", 3, "dab"),
+    ] {
+        let mut group = CopyGroup::new(server, names(present));
+        assert_eq!(plan(&mut group, hosts, copies, 0), None, "nobody leads");
+        assert_eq!(group.roster().wanted, names(expected));
+    }
+}
+
+#[test]
+fn a_copy_goes_only_when_all_that_stay_know_that_it_does_not_vote() {
+    let mut group = CopyGroup::new("b", names("abc"));
+    say(&mut group, "bac", "abc");
+    assert_eq!(plan(&mut group, "abcd", 3, 0), Some(Add("d".into())));
+    group.added("d");
+    say(&mut group, "bacd", "abc");
+    assert_eq!(plan(&mut group, "abcd", 3, 0), None);
+    assert_eq!(group.standing("d"), Standing::Behind);
+    let doubts: [fn(&mut CopyState); 2] = [|it| it.voters.clear(), |it| it.roster = 0];
+    for doubt in doubts {
+        say(&mut group, "bacd", "bcd");
+        doubt(said(&mut group, "c"));
+        assert_eq!(plan(&mut group, "abcd", 3, 0), None);
+    }
+    say(&mut group, "bacd", "bcd");
+    assert_eq!(plan(&mut group, "abcd", 3, 0), Some(Remove("a".into())));
+    assert!(!group.status(policy(&names("abcd"), 3)).settled);
+    group.removed("a");
+    assert!(group.status(policy(&names("abcd"), 3)).settled);
+}
+
+#[test]
+fn a_host_that_stays_away_is_replaced_and_tried_again_later() {
+    let mut group = CopyGroup::new("a", names("abc"));
+    say(&mut group, "ac", "abc");
+    assert_eq!(plan(&mut group, "abcd", 3, 0), None);
+    assert_eq!(group.reasons(), ["the copy of a on b does not answer; its log may say why"]);
+    assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER - 1), None);
+    assert_eq!(plan(&mut group, "abc", 3, REPLACE_AFTER), None, "there is no other host");
+    assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Add("d".into())));
+    group.added("d");
+    say(&mut group, "acd", "acd");
+    assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Remove("b".into())));
+    group.removed("b");
+    let again = REPLACE_AFTER + RETRY_AFTER.as_secs();
+    assert_eq!(plan(&mut group, "abcd", 3, again - 1), None);
+    assert_eq!(plan(&mut group, "abcd", 3, again), Some(Add("b".into())));
+}
+
+#[test]
+fn a_copy_that_is_filled_or_differs_is_not_replaced() {
+    for standing in [Standing::Filling { percent: 1 }, Standing::Different] {
+        let mut group = CopyGroup::new("a", names("abc"));
+        say(&mut group, "abc", "abc");
+        said(&mut group, "a").followers.insert("b".into(), standing);
+        assert_eq!([0, REPLACE_AFTER].map(|at| plan(&mut group, "abcd", 3, at)), [None, None]);
+        assert_eq!(group.reasons().len(), usize::from(standing == Standing::Different));
+    }
+}
+
+#[test]
+fn a_group_is_dissolved_when_only_the_own_copy_is_left() {
+    let mut group = CopyGroup::new("a", names("a"));
+    plan(&mut group, "abc", 1, 0);
+    say(&mut group, "a", "abc");
+    assert_eq!(plan(&mut group, "abc", 1, 0), None);
+    say(&mut group, "a", "a");
+    assert_eq!(plan(&mut group, "abc", 1, 0), Some(Dissolve));
+}
+
+#[test]
+fn nothing_is_given_up_while_a_copy_may_have_data() {
+    let mut group = CopyGroup::new("a", names("abc"));
+    say(&mut group, "abc", "abc");
+    group.learn("a", None);
+    assert_eq!(group.last_copy(), None);
+    said(&mut group, "b").has_data = false;
+    assert_eq!(group.last_copy().unwrap().host, "c");
+    said(&mut group, "c").has_data = false;
+    assert_eq!(plan(&mut group, "abc", 3, 0), None);
+    group.learn("a", Some(CopyState::default()));
+    assert_eq!(plan(&mut group, "abc", 3, 0), Some(Refound));
+}

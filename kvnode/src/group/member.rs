@@ -1,0 +1,392 @@
+//! Shell. One copy as it works: it hears others, keeps the time, writes, and applies what is
+//! committed.
+//!
+//! It writes on its own thread. While the disk stands still, so does it: then others go on without
+//! it, as if the whole host had failed.
+
+use std::io;
+use std::sync::Arc;
+use std::sync::mpsc::SyncSender;
+use std::time::Duration;
+
+use copies::{
+    Entry, Log as _, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
+    Trouble, resignation, successor,
+};
+use shell::clock::since_boot;
+use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
+use tokio::task::yield_now;
+use tokio::time::{MissedTickBehavior, interval};
+use tokio_util::sync::CancellationToken;
+
+use super::fill::Fill;
+use super::links::{Event, Links};
+use super::peers::Peers;
+use super::status::Status;
+use super::wire::{Frame, Report};
+use crate::admin::CopyApi;
+use crate::config::CopiesConfig;
+use crate::store::{CopiedEngine, CopyDisk, Proposal};
+
+/// Ticks between two looks at the disk, each with a report to the other copies; and two audits.
+const REPORT_TICKS: u64 = 5;
+const AUDIT_TICKS: u64 = 100;
+/// A read that outlasts so many ticks hangs. They are not counted while the process stands still.
+const MAX_READ_TICKS: u32 = 20;
+/// How long the server may take to answer its last commands, and another copy to take over.
+const MAX_DRAIN: Duration = Duration::from_secs(10);
+const MAX_HAND_OVER: Duration = Duration::from_secs(1);
+
+/// What the threads of a process tell each other of its end.
+#[derive(Clone, Default)]
+pub(super) struct Ending {
+    /// The process was asked to end, and is not to begin again.
+    pub(super) stop: CancellationToken,
+    /// The server is to answer its last commands.
+    pub(super) drain: CancellationToken,
+}
+
+/// A process goes through these in order, and leaves some out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Role {
+    Following,
+    Acting { term: u64 },
+    Draining { term: u64, why: Resignation, until: Duration },
+    HandingOver { why: Resignation, until: Duration },
+    Ended,
+}
+
+/// See the module.
+pub(super) struct Member {
+    copy: ServerCopy<CopyDisk>,
+    role: Role,
+    uses_leases: bool,
+    engine: Arc<CopiedEngine>,
+    proposals: UnboundedReceiver<Proposal>,
+    waiting: Proposals<SyncSender<()>>,
+    links: Arc<Links>,
+    events: UnboundedReceiver<Event>,
+    peers: Peers,
+    api: CopyApi,
+    status: Status,
+    ending: Ending,
+    n_ticks: u64,
+    reads_hang: bool,
+}
+
+impl Member {
+    pub(super) fn start(
+        disk: CopyDisk,
+        config: &CopiesConfig,
+        links: Arc<Links>,
+        events: UnboundedReceiver<Event>,
+        api: CopyApi,
+        ending: Ending,
+    ) -> Result<Self, StartError> {
+        let (proposer, proposals) = unbounded_channel();
+        let engine = Arc::new(disk.engine(proposer));
+        let (copy, committed) = ServerCopy::start(disk.id(), disk, since_boot())?;
+        let mut member = Self {
+            copy,
+            role: Role::Following,
+            uses_leases: config.uses_leases,
+            engine,
+            proposals,
+            waiting: Proposals::default(),
+            peers: Peers::new(Arc::clone(&links)),
+            links,
+            events,
+            api,
+            status: Status::default(),
+            ending,
+            n_ticks: 0,
+            reads_hang: false,
+        };
+        member.apply(&committed)?;
+        // Nobody may take it for a copy without data.
+        member.look_after_disk()?;
+        member.publish();
+        Ok(member)
+    }
+
+    /// What the server works with once this copy leads.
+    pub(super) fn engine(&self) -> Arc<CopiedEngine> {
+        Arc::clone(&self.engine)
+    }
+
+    /// Works until the process has to end, or to begin anew.
+    pub(super) async fn run(&mut self) -> io::Result<()> {
+        let (mut ticks, mut roster) = (interval(TICK), self.api.roster.subscribe());
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        roster.mark_changed();
+        while self.role != Role::Ended {
+            tokio::select! {
+                Some(event) = self.events.recv() => self.take(event)?,
+                Some(Proposal { entry, done }) = self.proposals.recv() => {
+                    self.waiting.push(self.copy.propose(entry), done);
+                }
+                () = self.engine.lease.wanted() => self.copy.confirm(since_boot()),
+                Ok(()) = roster.changed() => self.peers.go_by(roster.borrow_and_update().clone()),
+                _ = ticks.tick() => self.tick()?,
+            }
+            while self.role != Role::Ended
+                && let Ok(event) = self.events.try_recv()
+            {
+                self.take(event)?;
+            }
+            self.copy.tick(since_boot());
+            self.write().await?;
+            self.advance()?;
+        }
+        if self.ending.stop.is_cancelled() { self.copy.log().sync() } else { Ok(()) }
+    }
+
+    fn take(&mut self, event: Event) -> io::Result<()> {
+        match event {
+            Event::Said(message) => self.receive(message)?,
+            Event::Staged(message, files) => {
+                // The library decides on one at a time; the sender of others tries again.
+                if self.copy.log().staged.is_none() {
+                    self.copy.log().staged = Some(files);
+                    self.receive(message)?;
+                }
+            }
+            Event::Met(host, copy, frames) => self.peers.meet(host, copy, frames),
+            Event::Reported(host, report) => self.hear(&host, report),
+            Event::Left(host) => self.peers.lose(&host),
+            Event::Filling(copy, percent) => drop(self.status.filling.insert(copy, percent)),
+            Event::Filled(copy, is_whole) => {
+                self.status.filling.remove(&copy);
+                self.copy.tables_sent(copy, is_whole);
+                // Its tables may be ahead of an audit that it has still to apply.
+                self.copy.log().digest = None;
+            }
+            Event::Stop if self.role == Role::Following => {
+                self.hand_over(Resignation::Trouble(Trouble::Stopping));
+            }
+            Event::Stop => self.lead(),
+            Event::Drained => {
+                if let Role::Draining { why, .. } = self.role {
+                    self.hand_over(why);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn receive(&mut self, message: Message) -> io::Result<()> {
+        if message.msg_type == MessageType::MsgTimeoutNow {
+            self.status.called_in = Some(message.term);
+        }
+        match self.copy.receive(message, since_boot()) {
+            Ok(()) => Ok(()),
+            Err(forgotten) => self.begin_empty(&forgotten.to_string()),
+        }
+    }
+
+    fn hear(&mut self, host: &str, report: Report) {
+        if let Some(copy) = self.peers.hear(host, report)
+            && let Some((own, other)) = self.copy.log().digest.zip(report.digest)
+            && self.copy.leads()
+            && own.index == other.index
+            && own != other
+            && self.status.different.insert(copy)
+        {
+            self.api.metrics.differences.inc();
+            tracing::error!(host, index = own.index, "a copy has other records than this one");
+        }
+    }
+
+    fn tick(&mut self) -> io::Result<()> {
+        self.n_ticks += 1;
+        self.reads_hang = self.engine.reads.look() >= MAX_READ_TICKS;
+        if self.n_ticks.is_multiple_of(REPORT_TICKS) {
+            self.look_after_disk()?;
+        }
+        if self.n_ticks.is_multiple_of(AUDIT_TICKS) {
+            let audit = self.copy.log().audit();
+            self.copy.propose(audit);
+        }
+        self.lead();
+        self.publish();
+        Ok(())
+    }
+
+    fn look_after_disk(&mut self) -> io::Result<()> {
+        let followers = self.copy.followers(since_boot());
+        let lagging = followers.iter().filter(|it| it.complete_for.is_none()).map(|it| it.id);
+        let disk = self.copy.log();
+        disk.let_go(&lagging.collect::<Vec<_>>()).map_err(io::Error::other)?;
+        let (free_bytes, trouble) = disk.maintain().map_err(io::Error::other)?;
+        self.links.report.send_replace(Report { trouble, free_bytes, digest: disk.digest });
+        let voters = followers.iter().filter(|it| it.votes);
+        let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));
+        *self.engine.free_elsewhere.lock() = free.collect();
+        Ok(())
+    }
+
+    fn trouble(&self) -> Option<Trouble> {
+        let stopping = self.ending.stop.is_cancelled().then_some(Trouble::Stopping);
+        stopping.or(self.reads_hang.then_some(Trouble::DiskHangs)).or(self
+            .links
+            .report
+            .borrow()
+            .trouble)
+    }
+
+    /// Resigns, or takes the group a step towards the copies that are wanted.
+    fn lead(&mut self) {
+        let Role::Acting { term } = self.role else { return };
+        let (now, own) = (since_boot(), self.copy.id());
+        let others = self.peers.with_fitness(&self.copy.followers(now));
+        match resignation(self.peers.fitness(&self.links.seat.host, self.trouble()), &others) {
+            // The server could not answer its last commands.
+            Some(why @ Resignation::Trouble(Trouble::DiskHangs)) => self.hand_over(why),
+            Some(why) => {
+                self.role = Role::Draining { term, why, until: now + MAX_DRAIN };
+                self.ending.drain.cancel();
+            }
+            None => {
+                let members = self.copy.members();
+                let present = || [members.voters, members.learners].concat();
+                let mut wanted = self.peers.wanted(own).unwrap_or_else(present);
+                // It stays until one that is wanted can take over.
+                wanted.push(own);
+                self.copy.settle(&wanted);
+            }
+        }
+    }
+
+    fn hand_over(&mut self, why: Resignation) {
+        let now = since_boot();
+        let Some(next) = successor(&self.peers.with_fitness(&self.copy.followers(now))) else {
+            self.role = Role::Ended;
+            return;
+        };
+        let to = self.peers.get(next).map(|met| &met.host);
+        if matches!(why, Resignation::Trouble(trouble) if trouble != Trouble::Stopping) {
+            tracing::warn!(to, "this copy hands the leadership over: {why}");
+        } else {
+            tracing::info!(to, "this copy hands the leadership over: {why}");
+        }
+        // Before the other copy hears of it.
+        self.engine.lease.renew(None, None);
+        self.copy.hand_over(next);
+        self.role = Role::HandingOver { why, until: now + MAX_HAND_OVER };
+    }
+
+    /// Renews the lease, and goes on to the next role where that is due.
+    fn advance(&mut self) -> io::Result<()> {
+        let (now, leads) = (since_boot(), self.copy.leads());
+        let has_successor = !leads && self.copy.leader().is_some();
+        match self.role {
+            Role::Following if self.copy.confirmed_at().is_some() => {
+                self.role = Role::Acting { term: self.copy.term() };
+                self.publish();
+            }
+            Role::Acting { term } | Role::Draining { term, .. }
+                if !leads || term != self.copy.term() =>
+            {
+                if !self.ending.stop.is_cancelled() {
+                    let why = if term == self.copy.term() {
+                        "no other copy answers"
+                    } else {
+                        "the others have held an election"
+                    };
+                    tracing::warn!(term, "this copy leads no more: {why}");
+                }
+                self.role = Role::Ended;
+            }
+            Role::Draining { why, until, .. } if now >= until => self.hand_over(why),
+            Role::HandingOver { why: why @ Resignation::Trouble(Trouble::Unreadable), .. }
+                if has_successor =>
+            {
+                self.begin_empty(&why.to_string())?;
+            }
+            // Until then the successor may need its vote.
+            Role::HandingOver { until, .. } if has_successor || now >= until => {
+                self.role = Role::Ended;
+            }
+            _ => {}
+        }
+        if let Role::Acting { .. } | Role::Draining { .. } = self.role {
+            let until = self.copy.answers_until().filter(|_| self.uses_leases);
+            self.engine.lease.renew(until, self.copy.confirmed_at());
+        }
+        Ok(())
+    }
+
+    fn begin_empty(&mut self, why: &str) -> io::Result<()> {
+        tracing::warn!("this copy begins without data, and is filled again: {why}");
+        self.role = Role::Ended;
+        self.copy.log().forget()
+    }
+
+    /// Writes until there is nothing more to write.
+    async fn write(&mut self) -> io::Result<()> {
+        if !self.copy.leads() {
+            // It may be about to vote for another copy.
+            self.engine.lease.renew(None, None);
+        }
+        while self.role != Role::Ended
+            && let Some((writing, messages)) = self.copy.begin_write()
+        {
+            if writing.write.tables.is_some() {
+                tracing::info!("this copy begins anew with the files of the leader");
+                self.role = Role::Ended;
+                return self.copy.log().write(&writing.write);
+            }
+            self.send(messages);
+            if !writing.write.entries.is_empty() && self.copy.leads() {
+                // The other copies get them now, and write at the same time.
+                yield_now().await;
+            }
+            let (messages, committed) = self.copy.end_write(writing, since_boot())?;
+            self.send(messages);
+            if !committed.is_empty() && !self.copy.leads() {
+                // The leader waits for the answer, not for the memtable.
+                yield_now().await;
+            }
+            self.apply(&committed)?;
+        }
+        self.copy.log().staged = None;
+        Ok(())
+    }
+
+    fn apply(&mut self, committed: &[Entry]) -> io::Result<()> {
+        let members = self.copy.members_after(committed);
+        self.copy.log().apply(committed, members).map_err(io::Error::other)?;
+        self.api.metrics.entries.inc_by(committed.len() as u64);
+        for done in committed.iter().filter_map(|entry| self.waiting.release(entry)) {
+            // Who proposed it waits for this alone.
+            let _ = done.send(());
+        }
+        Ok(())
+    }
+
+    fn send(&self, messages: Vec<Message>) {
+        for message in messages {
+            match (self.peers.get(message.to), message.msg_type) {
+                (Some(met), MessageType::MsgSnapshot) => {
+                    let (links, engine, api) =
+                        (Arc::clone(&self.links), self.engine(), self.api.clone());
+                    let (host, address) = (met.host.clone(), met.address.clone());
+                    tokio::spawn(Fill { links, engine, api, host, address, message }.run());
+                }
+                // The library sends nothing else there until it knows.
+                (None, MessageType::MsgSnapshot) => {
+                    self.links.tell(Event::Filled(message.to, false));
+                }
+                // That it did not arrive shows when the link is read.
+                (Some(met), _) => drop(met.frames.send(Frame::Said(message).encode())),
+                (None, _) => {}
+            }
+        }
+    }
+
+    fn publish(&mut self) {
+        let acts = matches!(self.role, Role::Acting { .. } | Role::Draining { .. });
+        let (trouble, now) = (self.trouble(), since_boot());
+        self.status.publish(&self.api, &mut self.copy, &self.peers, acts, trouble, now);
+    }
+}

@@ -1,0 +1,59 @@
+//! Shell. Work on the directory of a copy whose process does not run.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use shell::clock::SystemClock;
+
+use crate::config::Config;
+use crate::control::STORE_DIR;
+use crate::run_error::RunError;
+use crate::store::{self, CopyDisk, Holds, OpenError, Seat, Store, ends_process, holds};
+use crate::{alone, control};
+
+/// Makes this data directory the only member of a new group, with all that it has: as a server of
+/// one copy, as a copy of another group, or nothing. May be repeated.
+///
+/// # Errors
+/// It belongs to another server, or cannot be opened or written.
+pub fn found_group(config: &Config, seat: Seat) -> Result<(), RunError> {
+    let (lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
+    match holds(&dir)? {
+        Holds::Copy(found) if found == seat => return Ok(()),
+        Holds::Copy(_) => alone::end_group(&dir, config.store, true)?,
+        Holds::EmptyCopy => drop(discard(dir.clone(), seat.group)?),
+        Holds::Alone | Holds::Nothing => {}
+    }
+    // After that all that the server has is in its store, in the newest format.
+    let wall = Arc::new(SystemClock::new());
+    control::open_parts(config, Arc::clone(&lock), wall, |dir| Store::open(dir, config.store))?;
+    Ok(CopyDisk::found(&dir, seat, config.store, &ends_process(&dir))?)
+}
+
+/// Deletes the copy of this group in the data directory. Any other data is renamed instead, to the
+/// path that is given back.
+///
+/// # Errors
+/// It is in use, or the disk fails.
+pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunError> {
+    let lock = control::lock(config)?;
+    let aside = discard(config.data_dir.join(STORE_DIR), group)?;
+    lock.remove_file();
+    Ok(aside)
+}
+
+fn discard(path: PathBuf, group: u64) -> Result<Option<PathBuf>, OpenError> {
+    store::discard_copy(&path, group).map_err(|source| OpenError::Io { path, source })
+}
+
+/// The term and index of the last entry of the copy of this seat; `None` where it is not there.
+///
+/// # Errors
+/// It cannot be opened.
+pub fn last_entry(config: &Config, seat: Seat) -> Result<Option<(u64, u64)>, RunError> {
+    let (_lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
+    if holds(&dir)? != Holds::Copy(seat) {
+        return Ok(None);
+    }
+    Ok(Some(CopyDisk::open(&dir, config.store, &ends_process(&dir))?.last_entry()))
+}

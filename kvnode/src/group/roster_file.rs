@@ -1,0 +1,33 @@
+//! Shell. Where the other copies were last, so that a copy finds them after its start while nobody
+//! tells it. Which are wanted is not kept: an old wish must change no group.
+
+use std::path::{Path, PathBuf};
+
+use node_api::Roster;
+use tokio::sync::watch;
+
+use crate::store::replace_file;
+
+const FILE: &str = "addresses.json";
+
+/// Without any addresses where they cannot be read.
+pub(super) fn load(dir: &Path) -> Roster {
+    let json = std::fs::read(dir.join(FILE)).unwrap_or_default();
+    Roster { addresses: serde_json::from_slice(&json).unwrap_or_default(), ..Roster::default() }
+}
+
+/// Writes each change.
+pub(super) async fn keep(dir: PathBuf, mut roster: watch::Receiver<Roster>) {
+    while roster.changed().await.is_ok() {
+        let (dir, addresses) = (dir.clone(), roster.borrow_and_update().addresses.clone());
+        let written = shell::blocking::run(move || {
+            if load(&dir).addresses == addresses {
+                return Ok(());
+            }
+            replace_file(&dir.join(FILE), &serde_json::to_vec(&addresses)?)
+        });
+        if let Ok(Err(error)) = written.await {
+            tracing::warn!(%error, "the addresses of the other copies are not kept");
+        }
+    }
+}

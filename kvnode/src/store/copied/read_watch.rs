@@ -1,0 +1,53 @@
+//! Pure. Finds a read that does not end, among many that do, without a clock in their way.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
+
+/// Reads are counted in two generations. A new one begins when the older one has ended.
+#[derive(Debug, Default)]
+pub(crate) struct ReadWatch {
+    is_odd: AtomicBool,
+    n_begun: [AtomicU64; 2],
+    n_ended: [AtomicU64; 2],
+    n_looks: AtomicU32,
+}
+
+impl ReadWatch {
+    pub(super) fn during<T>(&self, read: impl FnOnce() -> T) -> T {
+        let generation = usize::from(self.is_odd.load(Relaxed));
+        self.n_begun[generation].fetch_add(1, Relaxed);
+        let found = read();
+        self.n_ended[generation].fetch_add(1, Relaxed);
+        found
+    }
+
+    /// How many there have been.
+    pub(crate) fn count(&self) -> u64 {
+        self.n_begun.iter().map(|begun| begun.load(Relaxed)).sum()
+    }
+
+    /// How many earlier looks the oldest read has outlasted, at least. For one thread alone.
+    pub(crate) fn look(&self) -> u32 {
+        let older = usize::from(!self.is_odd.load(Relaxed));
+        if self.n_ended[older].load(Relaxed) < self.n_begun[older].load(Relaxed) {
+            return self.n_looks.fetch_add(1, Relaxed) + 1;
+        }
+        self.is_odd.fetch_not(Relaxed);
+        self.n_looks.store(0, Relaxed);
+        0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_long_read_is_told_from_many_short_ones() {
+        let watch = ReadWatch::default();
+        let short_ones = || [(); 4].map(|()| watch.during(|| watch.look()));
+        assert_eq!(short_ones(), [0; 4]);
+        assert_eq!(watch.during(short_ones), [0, 1, 2, 3]);
+        assert_eq!((watch.look(), watch.count()), (0, 9));
+    }
+}
