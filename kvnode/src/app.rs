@@ -24,6 +24,8 @@ use crate::upkeep;
 
 /// Why a part has ended that was not told to.
 const SILENT: &str = "nothing was said";
+/// What is written as one is one entry of the log, and has to fit into a frame between copies.
+const MAX_ATOMIC_BYTES_OF_COPIES: usize = 128 << 20;
 
 /// Runs a node until a signal says stop. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
@@ -142,6 +144,7 @@ pub(crate) fn assemble(
         max_value_bytes: config.value_bytes_max,
         max_reply_bytes: config.reply_bytes_max,
         max_pending_bytes: config.pending_bytes_max,
+        max_atomic_bytes: config.copies.as_ref().map(|_| MAX_ATOMIC_BYTES_OF_COPIES),
         max_transaction_time: MAX_TRANSACTION_TIME,
     };
     let writer = opened.store.writer();

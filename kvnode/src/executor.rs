@@ -74,6 +74,8 @@ pub(crate) struct ExecutorLimits {
     pub(crate) max_reply_bytes: usize,
     /// How much may wait to be committed; past it commands wait.
     pub(crate) max_pending_bytes: usize,
+    /// From so many written bytes on a script or a transaction grows no more.
+    pub(crate) max_atomic_bytes: Option<usize>,
     /// How long the commands of one transaction may run: all others wait. Most take a moment.
     pub(crate) max_transaction_time: Duration,
 }

@@ -35,7 +35,7 @@ use crate::store::{CopyDisk, OpenError, Store, ends_process, fatal};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};
-pub use offline::{discard_copy, found_group, last_entry};
+pub use offline::{discard_copy, found_group, last_entry, verify_copy};
 pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the

@@ -30,7 +30,7 @@ mod upkeep;
 
 pub use app::{Listeners, run_beside_others};
 pub use config::{Addresses, Config, CopiesConfig};
-pub use group::{discard_copy, found_group, last_entry, run};
+pub use group::{discard_copy, found_group, last_entry, run, verify_copy};
 pub use node_api::Access;
 pub use ownership::RingSource;
 pub use run_error::RunError;

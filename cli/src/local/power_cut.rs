@@ -66,5 +66,8 @@ fn longest(
         let last = kvnode::last_entry(&data.config(cluster.cluster, &copy), seat)?;
         logs.extend(last.map(|last| (last, copy)));
     }
-    Ok(logs.iter().max().filter(|_| logs.len() > 1).map(|(_, copy)| copy.clone()))
+    let Some((_, longest)) = logs.iter().max().filter(|_| logs.len() > 1) else { return Ok(None) };
+    // The others are about to be deleted.
+    kvnode::verify_copy(&data.config(cluster.cluster, longest))?;
+    Ok(Some(longest.clone()))
 }

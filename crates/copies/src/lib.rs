@@ -28,5 +28,5 @@ pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
 pub use server_copy::{CopyId, Forgotten, Log, Proposed, ServerCopy, StartError, Write, Writing};
-pub use succession::{Fitness, Resignation, Trouble, resignation, successor};
+pub use succession::{Fitness, Resignation, Trouble, is_spare, resignation, successor};
 pub use timing::TICK;

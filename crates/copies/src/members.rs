@@ -16,11 +16,12 @@ const CHANGE_BYTES: usize = 9;
 
 /// The next step towards a group of these copies, as the leader sees it; `None` while it has to
 /// wait, and after the last one. All voters change in one step: a group of two on the way from one
-/// to three would need both.
+/// to three would need both. Unless these `are_all`, they only come to follow.
 pub(crate) fn next_step<L: Storage>(
     raft: &Raft<L>,
     followers: &Followers,
     copies: &[CopyId],
+    are_all: bool,
 ) -> Option<ConfChangeV2> {
     use ConfChangeType::{AddLearnerNode, AddNode, RemoveNode};
     if raft.has_pending_conf() {
@@ -34,7 +35,7 @@ pub(crate) fn next_step<L: Storage>(
     let without = |all: &[CopyId], some: &[CopyId]| -> BTreeSet<CopyId> {
         all.iter().copied().filter(|id| !some.contains(id)).collect()
     };
-    if let Some(gone) = without(&members.learners, copies).first() {
+    if let Some(gone) = without(&members.learners, copies).first().filter(|_| are_all) {
         return Some(change([(RemoveNode, *gone)]));
     }
     let (new, gone) = (without(copies, &members.voters), without(&members.voters, copies));
@@ -43,8 +44,11 @@ pub(crate) fn next_step<L: Storage>(
     }
     let are_full =
         new.iter().all(|id| followers.is_complete(*id)) || planted::is(Bug::VotesBeforeFull);
+    let keeps_up = |id: &CopyId| *id == raft.id || followers.is_complete(*id);
+    let weakens = gone.iter().any(keeps_up) && !copies.iter().all(keeps_up);
     // A leader hands over before it goes.
-    let is_due = are_full && !gone.contains(&raft.id) && new.len() + gone.len() > 0;
+    let may_go = !weakens && !gone.contains(&raft.id);
+    let is_due = are_all && are_full && may_go && new.len() + gone.len() > 0;
     let added = new.into_iter().map(|id| (AddNode, id));
     is_due.then(|| change(added.chain(gone.into_iter().map(|id| (RemoveNode, id)))))
 }

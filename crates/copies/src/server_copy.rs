@@ -166,8 +166,18 @@ impl<L: Log> ServerCopy<L> {
     /// Takes the next step towards a group of exactly these copies, each of which is there. To be
     /// called now and then, by whichever copy leads, until [`ServerCopy::voters`] names them.
     pub fn settle(&mut self, copies: &[CopyId]) {
+        self.step_towards(copies, true);
+    }
+
+    /// The same where only some of the copies are known: they are filled, and the voters stay.
+    pub fn prepare(&mut self, copies: &[CopyId]) {
+        self.step_towards(copies, false);
+    }
+
+    fn step_towards(&mut self, copies: &[CopyId], are_all: bool) {
         if self.leads()
-            && let Some(change) = members::next_step(&self.node.raft, &self.followers, copies)
+            && let Some(change) =
+                members::next_step(&self.node.raft, &self.followers, copies, are_all)
         {
             // Refused while the leadership is handed over; the next call tries again.
             let _ = self.node.propose_conf_change(members::encode(&change), change);
@@ -242,7 +252,9 @@ impl<L: Log> ServerCopy<L> {
             matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
         // It may have confirmed a leader just before it was started, and does not know that.
         let is_new = now < self.started + ELECTION_TICKS * TICK;
-        if asks_for_vote && is_new && !planted::is(Bug::VoteAfterStart) {
+        // A leader gives up its lease before it has another copy ask.
+        let is_handover = message.context == raft::CAMPAIGN_TRANSFER;
+        if asks_for_vote && is_new && !is_handover && !planted::is(Bug::VoteAfterStart) {
             return Ok(());
         }
         let from = message.from;

@@ -47,17 +47,11 @@ pub fn resignation(own: Fitness, others: &[(Follower, Fitness)]) -> Option<Resig
     // One that is not wanted would hand the leadership straight back.
     let wanted = || candidates(others).filter(|(_, fitness)| fitness.rank.is_some());
     let well = || wanted().filter(|(_, fitness)| fitness.trouble.is_none());
-    if let Some(trouble) = own.trouble {
-        let n_needed = match trouble {
-            Trouble::DiskHangs if planted::is(Bug::HangingLeaderStays) => return None,
-            Trouble::Stopping => 0,
-            Trouble::DiskHangs | Trouble::DiskFull => 1,
-            // It is emptied afterwards: they have to be a majority without it.
-            Trouble::Unreadable => 2,
-        };
-        if well().count() >= n_needed {
-            return Some(Resignation::Trouble(trouble));
-        }
+    if let Some(trouble) = own.trouble
+        && (trouble == Trouble::Stopping || well().next().is_some())
+        && !(trouble == Trouble::DiskHangs && planted::is(Bug::HangingLeaderStays))
+    {
+        return Some(Resignation::Trouble(trouble));
     }
     if own.rank.is_none() && wanted().next().is_some() {
         return Some(Resignation::Unwanted);
@@ -65,6 +59,12 @@ pub fn resignation(own: Fitness, others: &[(Follower, Fitness)]) -> Option<Resig
     let is_back =
         well().any(|(it, fitness)| fitness.rank == Some(0) && it.complete_for >= Some(CALM));
     is_back.then_some(Resignation::Preferred)
+}
+
+/// Whether the leader's copy may be emptied: two others are well, and a majority without it.
+#[must_use]
+pub fn is_spare(others: &[(Follower, Fitness)]) -> bool {
+    candidates(others).filter(|(_, fitness)| fitness.trouble.is_none()).count() >= 2
 }
 
 /// Who is to lead next.

@@ -53,6 +53,12 @@ impl Draft {
         self.declared.iter().any(|declared| declared.key == *key)
     }
 
+    /// Of the values that it would write.
+    pub(crate) fn n_bytes(&self) -> usize {
+        let changed = self.declared.iter().filter(|declared| declared.change != Change::None);
+        changed.filter_map(|declared| Some(declared.now.as_ref()?.value.len())).sum()
+    }
+
     /// Makes all of it true.
     pub(crate) fn apply(self, space: &mut dyn Keyspace) {
         if self.gives_life {

@@ -8,6 +8,7 @@ use resp::commands::{CommandSpec, Kind, lookup};
 use resp::redis::{PasswordCheck, Transaction, Watched, may_be_queued};
 use tokio::time::Instant;
 
+use super::script::TOO_LARGE;
 use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
 use crate::command::connection::Session;
 use crate::command::{self, Keyspace as _, Reply};
@@ -75,6 +76,7 @@ impl Executor {
                 return Ok(Verdict::Answer(Reply::NullArray, space.depends_on()));
             }
         }
+        let most_pending = limits.max_atomic_bytes.map(|max| max + space.pending_bytes());
         let began = Instant::now();
         let (mut replies, mut n_bytes) = (Vec::with_capacity(parts.len()), 0);
         for (command, spec, keys) in parts {
@@ -85,6 +87,8 @@ impl Executor {
                 Err(format!("ERR reply is over the limit of {limit} bytes; not applied").into())
             } else if began.elapsed() > limits.max_transaction_time {
                 Err(TOO_LONG.into())
+            } else if most_pending.is_some_and(|most| space.pending_bytes() > most) {
+                Err(TOO_LARGE.into())
             } else if spec.is_script() {
                 scripts.run(command, spec, hash, &keys, &mut space, limits)
             } else if keys.is_empty() {

@@ -12,6 +12,8 @@ use crate::command::{self, Draft, Failure, Keyspace, NOT_AN_INTEGER, Reply};
 use crate::store::RecordKey;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
+pub(super) const TOO_LARGE: &str =
+    "ERR too much is written at once for three copies; not applied: split it";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const UNDECLARED: &str = "ERR a script uses the keys that it names among KEYS, and no others";
 
@@ -107,6 +109,13 @@ impl Run {
         }
         if self.is_disk_full && spec.kind == Kind::Write && command::grows(spec.id) {
             return Err(DISK_FULL.into());
+        }
+        if self
+            .limits
+            .max_atomic_bytes
+            .is_some_and(|max| spec.kind == Kind::Write && self.draft.n_bytes() > max)
+        {
+            return Err(TOO_LARGE.into());
         }
         let mut keys = Vec::new();
         // Most name one key, whose point is known.

@@ -30,6 +30,7 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,
+    max_atomic_bytes: None,
     max_transaction_time: MAX_TRANSACTION_TIME,
 };
 

@@ -54,6 +54,11 @@ impl<'a> Transaction<'a> {
         self.writer.store().is_disk_full()
     }
 
+    /// What is not committed yet, of this command and of others.
+    pub(super) fn pending_bytes(&mut self) -> usize {
+        self.writer.pending_bytes()
+    }
+
     /// Of the live record.
     fn version_of(&mut self, key: &RecordKey) -> Option<Version> {
         let (record, _) = self.writer.get(key).ok()?;

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use copies::{
     Entry, Log as _, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
-    Trouble, resignation, successor,
+    Trouble, is_spare, resignation, successor,
 };
 use shell::clock::since_boot;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -52,7 +52,7 @@ enum Role {
     Following,
     Acting { term: u64 },
     Draining { term: u64, why: Resignation, until: Duration },
-    HandingOver { why: Resignation, until: Duration },
+    HandingOver { empties: bool, until: Duration },
     Ended,
 }
 
@@ -247,19 +247,22 @@ impl Member {
                 self.ending.drain.cancel();
             }
             None => {
-                let members = self.copy.members();
-                let present = || [members.voters, members.learners].concat();
-                let mut wanted = self.peers.wanted(own).unwrap_or_else(present);
+                let wanted = self.peers.wanted(own);
                 // It stays until one that is wanted can take over.
-                wanted.push(own);
-                self.copy.settle(&wanted);
+                let known: Vec<_> = wanted.iter().flatten().copied().chain([own]).collect();
+                if wanted.is_empty() || wanted.contains(&None) {
+                    self.copy.prepare(&known);
+                } else {
+                    self.copy.settle(&known);
+                }
             }
         }
     }
 
     fn hand_over(&mut self, why: Resignation) {
         let now = since_boot();
-        let Some(next) = successor(&self.peers.with_fitness(&self.copy.followers(now))) else {
+        let others = self.peers.with_fitness(&self.copy.followers(now));
+        let Some(next) = successor(&others) else {
             self.role = Role::Ended;
             return;
         };
@@ -272,7 +275,8 @@ impl Member {
         // Before the other copy hears of it.
         self.engine.lease.renew(None, None);
         self.copy.hand_over(next);
-        self.role = Role::HandingOver { why, until: now + MAX_HAND_OVER };
+        let empties = why == Resignation::Trouble(Trouble::Unreadable) && is_spare(&others);
+        self.role = Role::HandingOver { empties, until: now + MAX_HAND_OVER };
     }
 
     /// Renews the lease, and goes on to the next role where that is due.
@@ -298,10 +302,8 @@ impl Member {
                 self.role = Role::Ended;
             }
             Role::Draining { why, until, .. } if now >= until => self.hand_over(why),
-            Role::HandingOver { why: why @ Resignation::Trouble(Trouble::Unreadable), .. }
-                if has_successor =>
-            {
-                self.begin_empty(&why.to_string())?;
+            Role::HandingOver { empties: true, .. } if has_successor => {
+                self.begin_empty(&Trouble::Unreadable.to_string())?;
             }
             // Until then the successor may need its vote.
             Role::HandingOver { until, .. } if has_successor || now >= until => {

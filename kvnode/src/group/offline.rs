@@ -57,3 +57,17 @@ pub fn last_entry(config: &Config, seat: Seat) -> Result<Option<(u64, u64)>, Run
     }
     Ok(Some(CopyDisk::open(&dir, config.store, &ends_process(&dir))?.last_entry()))
 }
+
+/// Reads all tables of a copy, and compares them with their checksums.
+///
+/// # Errors
+/// It cannot be opened, or a table is damaged.
+pub fn verify_copy(config: &Config) -> Result<(), RunError> {
+    let (_lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
+    let files = CopyDisk::open(&dir, config.store, &ends_process(&dir))?.files();
+    let read = files.checkpoint().and_then(|mut all| {
+        while files.read(&mut all)?.is_some() {}
+        Ok(())
+    });
+    read.map_err(|error| RunError::Refused(error.into()))
+}

@@ -78,14 +78,14 @@ impl Peers {
         self.by_host.values().filter_map(|peer| peer.met.as_ref()).find(|met| met.id == id)
     }
 
-    /// The copies that shall vote. `None` while one of them is silent: nobody knows then whether it
+    /// The copies that shall vote. `None` for one that is silent: nobody knows then whether it
     /// is still the one that it was.
-    pub(super) fn wanted(&self, own: CopyId) -> Option<Vec<CopyId>> {
+    pub(super) fn wanted(&self, own: CopyId) -> Vec<Option<CopyId>> {
         let id = |host: &String| match *host == self.links.seat.host {
             true => Some(own),
             false => Some(self.by_host.get(host)?.met.as_ref()?.id),
         };
-        self.roster.wanted.iter().map(id).collect::<Option<Vec<_>>>().filter(|it| !it.is_empty())
+        self.roster.wanted.iter().map(id).collect()
     }
 
     /// That of the copy on a host. Before any are named as wanted all are, and none is preferred.

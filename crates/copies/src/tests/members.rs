@@ -48,3 +48,20 @@ fn no_group_of_two_is_on_the_way_to_three() {
     group.settle(&[1, 2, 3]);
     assert_eq!(group.voters(), [1]);
 }
+
+#[test]
+fn voters_stay_while_a_copy_that_is_wanted_is_away() {
+    let mut group = Group::of_three();
+    let away = group.copies.remove(&2).unwrap();
+    group.start(4);
+    for _ in 0..40 {
+        group.leader().prepare(&[1, 4]);
+        group.pass(1);
+    }
+    assert_eq!(group.copies[&4].applied(), group.copies[&1].applied());
+    group.settle(&[1, 2, 4]);
+    assert_eq!(group.voters(), [1, 2, 3]);
+    group.copies.insert(2, away);
+    group.settle(&[1, 2, 4]);
+    assert_eq!(group.voters(), [1, 2, 4]);
+}

@@ -2,7 +2,10 @@
 
 use super::group::Group;
 use crate::timing::CALM;
-use crate::{Fitness, Follower, Proposals, Resignation, TICK, Trouble, resignation, successor};
+use crate::{
+    Fitness, Follower, Proposals, Resignation, ServerCopy, TICK, Trouble, is_spare, resignation,
+    successor,
+};
 
 /// Copies 2 and 3 as the leader sees them, with what they say of themselves.
 fn others(group: &mut Group, fitness: [Fitness; 2]) -> Vec<(Follower, Fitness)> {
@@ -29,12 +32,13 @@ fn a_leader_in_trouble_resigns_where_others_are_better_off() {
         (Stopping, [true, true, true]),
         (DiskHangs, [true, true, false]),
         (DiskFull, [true, true, false]),
-        (Unreadable, [true, false, false]),
+        (Unreadable, [true, true, false]),
     ] {
         let found = [&two, &one, &none].map(|others| resignation(with(trouble, 0), others));
         assert_eq!(found, expected.map(|it| it.then_some(Resignation::Trouble(trouble))));
     }
     assert_eq!([&two, &one, &none].map(|it| successor(it)), [Some(2), Some(3), Some(3)]);
+    assert_eq!([&two, &one].map(|it| is_spare(it)), [true, false]);
     assert_eq!(resignation(well(0), &two), None);
     let unwanted = Fitness { trouble: None, rank: None };
     assert_eq!(resignation(unwanted, &two), Some(Resignation::Unwanted));
@@ -88,4 +92,17 @@ fn one_election_is_enough_in_every_term() {
         group.copies.insert(id, dead);
         group.pass(10);
     }
+}
+
+#[test]
+fn a_copy_that_has_just_started_votes_in_a_handover() {
+    let mut group = Group::of_three();
+    let disk = group.copies.remove(&3).unwrap().log().clone();
+    group.copies.insert(3, ServerCopy::start(3, disk, group.now).unwrap().0);
+    group.leader().hand_over(2);
+    let last_words = group.said_by(1);
+    group.copies.remove(&1);
+    group.deliver(last_words);
+    group.pass(1);
+    assert!(group.copies[&2].leads());
 }

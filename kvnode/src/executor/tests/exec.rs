@@ -95,3 +95,16 @@ fn a_transaction_that_runs_for_too_long_is_not_carried_on() {
     assert!(reply.starts_with("[ERR the transaction ran for too long"), "{reply}");
     check(&mut bench, &[("EXISTS k", "0")]);
 }
+
+#[test]
+fn what_is_written_as_one_is_bounded_for_copies() {
+    let mut bench = Bench::new();
+    bench.limits().max_atomic_bytes = Some(1);
+    check(&mut bench, &[("MULTI", "OK"), ("SET {t}a vv", "QUEUED"), ("SET {t}b v", "QUEUED")]);
+    let script = "EVAL redis.call('SET',KEYS[1],'vv');redis.call('SET',KEYS[2],'v') 2 {t}c {t}d";
+    for line in ["EXEC", script] {
+        let reply = bench.ask(line);
+        assert!(reply.contains("too much is written at once"), "{reply}");
+    }
+    check(&mut bench, &[("EXISTS {t}a", "1"), ("EXISTS {t}b {t}d", "0")]);
+}

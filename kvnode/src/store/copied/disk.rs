@@ -28,14 +28,14 @@ use crate::store::engine::{
 };
 use crate::store::error::is_no_space;
 use crate::store::format::{self, ENGINE_DIR, Use};
-use crate::store::{Durability, OnFailure, OpenError, StoreConfig, StoreError};
+use crate::store::{Durability, OnFailure, OpenError, StoreConfig, StoreError, fatal};
 
 /// In [`Table::Meta`]: the members of the group.
 const MEMBERS_KEY: &[u8] = b"members";
 /// So many journals stay beside those that are still needed here, for copies that were away.
 const N_KEPT_JOURNALS: u64 = 4;
-/// So many at most stay for a copy that is being filled.
-const MAX_HELD_JOURNALS: u64 = 64;
+/// So many may stay for a copy that is being filled; in a large store as many as its data takes.
+const N_HELD_JOURNALS: u64 = 64;
 /// Between two attempts to write on a volume that is full.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 /// Bytes of entries that are applied at once.
@@ -292,7 +292,8 @@ impl CopyDisk {
         let held = self.held.get_mut();
         held.retain(|copy, _| lag.contains(copy));
         if let Some(held) = held.values().filter_map(|index| journal_of(*index + 1)).min() {
-            first = first.min(held.max(newest.saturating_sub(MAX_HELD_JOURNALS)));
+            let most = N_HELD_JOURNALS.max(self.engine.n_bytes() / self.config.memtable_bytes);
+            first = first.min(held.max(newest.saturating_sub(most)));
         }
         self.entries.forget_before(first);
         self.engine.keep_journals(first);
@@ -363,8 +364,14 @@ impl Log for CopyDisk {
         if let Some(state) = &write.state {
             let Remembered { term, vote, .. } = self.remembered;
             self.remembered.committed = state.commit;
-            // What is committed others know as well, unless nothing else is written.
-            if (term, vote) != (state.term, state.vote) || write.entries.is_empty() && write.syncs {
+            // A change of the members is committed, on which the deletion of other copies relies.
+            let settles =
+                write.syncs && write.entries.is_empty() && (term, vote) == (state.term, state.vote);
+            if settles {
+                self.sync()?;
+            }
+            // What is committed others know as well otherwise.
+            if (term, vote) != (state.term, state.vote) || settles {
                 (self.remembered.term, self.remembered.vote) = (state.term, state.vote);
                 self.remembered.store(&self.dir)?;
             }
@@ -396,7 +403,7 @@ impl Storage for CopyDisk {
         low: u64,
         high: u64,
         max_size: impl Into<Option<u64>>,
-        _context: GetEntriesContext,
+        context: GetEntriesContext,
     ) -> RaftResult<Vec<Entry>> {
         let (max_bytes, mut n_bytes) = (max_size.into().unwrap_or(u64::MAX), 0);
         let mut entries = Vec::new();
@@ -406,7 +413,14 @@ impl Storage for CopyDisk {
                 None => {
                     let place = self.entries.place(index);
                     let (term, place) = place.ok_or(RaftError::Store(StorageError::Compacted))?;
-                    let body = self.engine.read_entry(place).map_err(to_io)?;
+                    let body = self.engine.read_entry(place).map_err(|error| {
+                        // The library panics at any other error. Another copy gets files instead.
+                        if !context.can_async() {
+                            fatal(&error);
+                        }
+                        self.engine.read_failures().note(&error);
+                        RaftError::Store(StorageError::Compacted)
+                    })?;
                     entry_of(Position { index, term }, body)
                 }
             };

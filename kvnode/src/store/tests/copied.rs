@@ -272,6 +272,22 @@ fn damage_does_not_spread_to_a_new_copy() {
 }
 
 #[test]
+fn entries_that_cannot_be_read_count_as_gone_for_other_copies() {
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path());
+    Group::start(dir.path()).commit(&put(1));
+    let disk = open(dir.path());
+    let files = std::fs::read_dir(dir.path().join("engine")).unwrap().map(|it| it.unwrap().path());
+    for journal in files.filter(|path| path.extension().is_some_and(|it| it == "jnl")) {
+        std::fs::write(journal, "").unwrap();
+    }
+    let last = disk.last_index().unwrap();
+    let read = disk.entries(last, last + 1, None, copies::GetEntriesContext::empty(true));
+    assert_eq!(read, Err(copies::StorageError::Compacted.into()));
+    assert_eq!(disk.maintain().unwrap().1, Some(Trouble::Unreadable));
+}
+
+#[test]
 fn a_directory_is_refused_and_never_deleted_where_it_does_not_belong() {
     let host = tempfile::tempdir().unwrap();
     let dir = host.path().join("store");
