@@ -44,9 +44,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
             Failure::usage(format!("there is no server {name}; see `ringkv status`"))
         })?;
         let last = server.copies.and_then(|copies| copies.last).ok_or_else(|| {
-            Failure::other(format!(
-                "{name} is not down to one of three copies; see `ringkv status`"
-            ))
+            Failure::other(format!("{name} has no loss of copies to accept; see `ringkv status`"))
         })?;
         Console::print(&cost(name, &last, SystemClock::new().unix_ms()));
         if !args.yes {
@@ -60,12 +58,18 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
 }
 
 fn cost(server: &str, last: &LastCopy, now_ms: u64) -> String {
+    if !last.has_data {
+        return format!(
+            "All copies of {server} are empty: are their disks mounted? To go on makes it a new\n\
+             server, and former copies useless. `ringkv status` then tells what is next.\n"
+        );
+    }
     let heard = match last.leaderless_since_ms {
         Some(since) => {
             let ago = figures::duration(Duration::from_millis(now_ms.saturating_sub(since)));
             format!("It lost its leader {ago} ago")
         }
-        None => "It has heard of no leader since its start".to_owned(),
+        None => "Its log file says when it last had a leader".to_owned(),
     };
     format!(
         "The last copy of {server} is on {}. {heard}.\n\

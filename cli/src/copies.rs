@@ -43,6 +43,7 @@ pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
         let copies = args.copies;
         let Accepted {} = client.post("/copies", &CopiesOfEach { copies }).await?;
         if args.no_wait {
+            Console::print("the change has begun; `ringkv status` shows it\n");
             return Ok(());
         }
         let is_done = |status: &Status| {

@@ -16,6 +16,8 @@ pub(crate) fn text(copies: &Copies) -> String {
         Standing::Filling { percent } => {
             format!("{host} filling {} %", percent - percent % PERCENT_STEP)
         }
+        Standing::Behind if copies.leader.is_none() => format!("{host} has data"),
+        Standing::Empty => format!("{host} empty"),
         Standing::Behind => format!("{host} behind"),
         Standing::Different => format!("{host} different"),
         Standing::Away => format!("{host} away"),

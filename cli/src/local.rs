@@ -28,7 +28,6 @@ use shell::rng::{OsRng, Rng};
 
 use self::cluster_file::{ServerEntry, check_hosts};
 use self::data_dir::DataDir;
-use self::fleet::CopyOptions;
 use self::keeper::Place;
 use self::part::Processors;
 use self::ports::PublicPort;
@@ -84,10 +83,10 @@ pub(crate) struct LocalArgs {
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     #[arg(value_parser = clap::value_parser!(u32).range(3..))]
     replace_after: u32,
-    /// Ask the other copies before each command, for machines whose clocks stop while they are
-    /// paused
-    #[arg(long)]
-    no_leases: bool,
+    /// With false, copies ask each other before each command: for machines whose clocks stop while
+    /// they are paused [default: true, or as before]
+    #[arg(long, value_name = "BOOL", hide_possible_values = true)]
+    leases: Option<bool>,
     /// Make a new cluster without hash tags, as the first release did. For tests of such clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
@@ -197,10 +196,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         clients_max: open_files::at_most(MAX_CLIENTS, Purpose::Clients),
         place,
         hash_tags: !args.without_hash_tags,
-        copies: CopyOptions {
-            replace_after: Duration::from_secs(args.replace_after.into()),
-            no_leases: args.no_leases,
-        },
+        replace_after: Duration::from_secs(args.replace_after.into()),
         console,
     };
     block_on(supervisor::run(data, cluster, surroundings))

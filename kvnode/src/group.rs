@@ -31,7 +31,7 @@ use crate::config::{Config, CopiesConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::store::{CopyDisk, OpenError, Store, ends_process, fatal};
+use crate::store::{CopyDisk, OpenError, Store, StoreError, ends_process, fatal};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};
@@ -72,7 +72,7 @@ fn run_copy(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunErr
         match member.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
             Ok(()) => begin_again(),
-            Err(error) => fatal(&error.into()),
+            Err(error) => fatal(&error.downcast().unwrap_or_else(StoreError::Io)),
         }
     })?;
 

@@ -27,6 +27,8 @@ pub(super) struct ClusterFile {
     /// How many copies each server shall have.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub(super) copies: u16,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) no_leases: bool,
     /// See [`super::power_cut`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) unsynced_since: Option<String>,

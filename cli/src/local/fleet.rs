@@ -39,14 +39,6 @@ pub(super) struct Meeting {
     pub(super) coordinator_url: String,
 }
 
-/// How servers with several copies run.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct CopyOptions {
-    /// For so long a copy may be missing before another host gets one.
-    pub(super) replace_after: Duration,
-    pub(super) no_leases: bool,
-}
-
 /// All servers that run.
 pub(super) struct Fleet {
     data: DataDir,
@@ -54,7 +46,7 @@ pub(super) struct Fleet {
     meeting: Meeting,
     place: Place,
     addresses: watch::Sender<Addresses>,
-    options: CopyOptions,
+    replace_after: Duration,
     /// Told when a roster may have changed.
     rosters: watch::Sender<()>,
     /// Held by whoever stops copies or works in their directories.
@@ -94,11 +86,11 @@ impl Fleet {
         console: Console,
         meeting: Meeting,
         place: Place,
-        options: CopyOptions,
+        replace_after: Duration,
     ) -> Self {
         let (running, groups, addresses, rosters, changing) = Default::default();
         let state = Mutex::new(State { cluster, running, groups });
-        Self { data, console, meeting, place, addresses, options, rosters, changing, state }
+        Self { data, console, meeting, place, addresses, replace_after, rosters, changing, state }
     }
 
     /// Where the servers are reached, with each change.
@@ -244,7 +236,7 @@ impl Fleet {
         self.edit(|cluster| cluster.server_mut(server).group = Some(group))?;
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, port)).to_string();
         let more = ["--copy", &address, "--host", host, "--group", &id].into_iter();
-        let more = more.chain(self.options.no_leases.then_some("--no-leases")).map(OsString::from);
+        let more = more.chain(cluster.no_leases.then_some("--no-leases")).map(OsString::from);
         Ok(self.arguments(&cluster, copy, ports).into_iter().chain(more).collect())
     }
 

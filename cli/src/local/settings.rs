@@ -43,6 +43,7 @@ fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         virtual_nodes: args.virtual_nodes.unwrap_or(DEFAULT_VIRTUAL_NODES),
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         copies: args.copies.unwrap_or(1),
+        no_leases: args.leases == Some(false),
         unsynced_since: None,
         wanted: first_names(args.nodes.unwrap_or(DEFAULT_NODES)),
         servers: Vec::new(),
@@ -76,6 +77,7 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .or(stored.max_bytes_per_second)
             .filter(|rate| *rate > 0),
         copies: args.copies.unwrap_or(stored.copies),
+        no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         ..stored
     };
     Settings { cluster, new: false, notes }
@@ -115,7 +117,9 @@ mod tests {
 
     #[test]
     fn a_second_start_keeps_what_the_first_one_made() {
-        let made = check("--nodes 5 --resp-port 7000 --durability everysec", None).cluster;
+        let made =
+            check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
+        assert!(made.no_leases);
         let again = check("", Some(made.clone()));
         assert_eq!(again, Settings { cluster: made.clone(), new: false, notes: vec![] });
         let same = check("--nodes 5 --placement balanced --virtual-nodes 100", Some(made));

@@ -16,7 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::cluster_file::ClusterFile;
 use super::data_dir::DataDir;
-use super::fleet::{CopyOptions, Fleet, Meeting};
+use super::fleet::{Fleet, Meeting};
 use super::http::{self, Api};
 use super::keeper::{Keeper, Place};
 use super::role::Role;
@@ -48,7 +48,8 @@ pub(super) struct Surroundings {
     pub(super) place: Place,
     /// Whether a new cluster gets them.
     pub(super) hash_tags: bool,
-    pub(super) copies: CopyOptions,
+    /// For so long a copy may be missing before another host gets one.
+    pub(super) replace_after: Duration,
     pub(super) console: Console,
 }
 
@@ -65,7 +66,7 @@ pub(super) async fn run(
         clients_max,
         place,
         hash_tags,
-        copies,
+        replace_after,
         console,
     } = surroundings;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, coordinator_port))
@@ -80,7 +81,7 @@ pub(super) async fn run(
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let meeting = Meeting { reached_at, coordinator_url: coordinator_url.clone() };
     let fleet =
-        Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone(), copies));
+        Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone(), replace_after));
     let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
         .await
         .map_err(|error| Failure::storage(error.into()))?;

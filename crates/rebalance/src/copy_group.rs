@@ -37,8 +37,6 @@ pub enum CopyStep {
     Remove(String),
     /// Only the copy on the server's own host is left, as wanted: start it without a group.
     Dissolve,
-    /// Every copy has lost its data: found a new group. For the ring that is a lost volume.
-    Refound,
 }
 
 /// What is known of the copies of one server.
@@ -104,10 +102,8 @@ impl CopyGroup {
         if wanted != self.wanted {
             (self.wanted, self.version) = (wanted, self.version + 1);
         }
-        if self.leading().is_none() {
-            let n_empty = self.answering().filter(|(_, said)| !said.has_data).count();
-            return (n_empty == self.copies.len()).then_some(CopyStep::Refound);
-        }
+        // Without one only a person goes on: empty directories may be disks that are not mounted.
+        self.leading()?;
         if let Some(new) = self.wanted.iter().find(|host| !self.copies.contains_key(*host)) {
             return Some(CopyStep::Add(new.clone()));
         }
@@ -156,23 +152,29 @@ impl CopyGroup {
             };
             Some(format!("the copy of {server} on {host} {what}"))
         });
-        let loss = self.last_copy().map(|LastCopy { host, .. }| {
+        let loss = self.last_copy().map(|LastCopy { host, has_data, .. }| {
+            let but = if has_data { format!(" but that on {host}") } else { String::new() };
             format!(
-                "{server} has no copy left but that on {host}: bring another one back, or see what \
-                 it costs to go on without: ringkv accept-loss {server}"
+                "{server} has no copy left{but}: bring others back, or see what it costs to go on \
+                 without: ringkv accept-loss {server}"
             )
         });
-        of_copies.chain(loss).collect()
+        loss.into_iter().chain(of_copies).collect()
     }
 
-    /// The only copy with data that answers, where it cannot lead by itself.
+    /// The only copy with data that answers, where it cannot lead by itself; or any, where all
+    /// answer and none has data.
     #[must_use]
     pub fn last_copy(&self) -> Option<LastCopy> {
-        let mut with_data = self.answering().filter(|(_, said)| said.has_data);
-        let (host, said) =
-            with_data.next().filter(|(_, it)| !it.leads && it.voters != [it.copy])?;
-        let last = LastCopy { host: host.clone(), leaderless_since_ms: said.leaderless_since_ms };
-        with_data.next().is_none().then_some(last)
+        let (with_data, empty): (Vec<_>, Vec<_>) =
+            self.answering().partition(|(_, it)| it.has_data);
+        let (host, said) = match with_data[..] {
+            [(host, said)] if !said.leads && said.voters != [said.copy] => (host, said),
+            [] if empty.len() == self.copies.len() => *empty.first()?,
+            _ => return None,
+        };
+        let CopyState { has_data, leaderless_since_ms, .. } = *said;
+        Some(LastCopy { host: host.clone(), has_data, leaderless_since_ms })
     }
 
     /// The server's own host and the next ones: few fixed groups lose data far less often than
@@ -212,12 +214,15 @@ impl CopyGroup {
 
     fn standing(&self, host: &str) -> Standing {
         let Some(said) = self.said(host) else { return Standing::Away };
-        let Some((leader, leading)) = self.leading() else { return Standing::Behind };
+        let Some((leader, leading)) = self.leading() else {
+            return if said.has_data { Standing::Behind } else { Standing::Empty };
+        };
         let votes = said.voters == leading.voters && said.voters.contains(&said.copy);
         match leading.followers.get(host) {
             _ if host == leader => Standing::Complete,
             Some(Standing::Complete) if !votes => Standing::Behind,
             Some(standing) => *standing,
+            None if !leading.voters.contains(&said.copy) => Standing::Behind,
             None => Standing::Away,
         }
     }

@@ -95,7 +95,7 @@ pub struct Copies {
     pub hosts: BTreeMap<String, Standing>,
     /// Whether they are complete, where they shall be, and no others are left.
     pub settled: bool,
-    /// The only one with data that answers, where that cannot lead by itself.
+    /// What is left where most of them are lost.
     pub last: Option<LastCopy>,
 }
 
@@ -104,6 +104,8 @@ pub struct Copies {
 pub struct LastCopy {
     /// Where it is.
     pub host: String,
+    /// Without any, all keys of the server are lost.
+    pub has_data: bool,
     /// Until when it knew a leader, in milliseconds since 1970; unknown after its restart.
     pub leaderless_since_ms: Option<u64>,
 }

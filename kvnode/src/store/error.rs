@@ -30,8 +30,8 @@ pub enum OpenError {
     Copied(PathBuf),
     /// It is not the copy that belongs there.
     #[error(
-        "{} holds {found}; nothing was changed in it; put the right directory there, or remove it, \
-         and the other copies fill a new one",
+        "{} holds {found}; nothing was changed in it; put the right directory there, or move it \
+         away, and the other copies fill a new one",
         path.display()
     )]
     Misplaced { path: PathBuf, found: String },

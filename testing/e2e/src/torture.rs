@@ -110,7 +110,7 @@ impl Campaign {
         .bytes_per_second(life.bytes_per_second);
         options.more.push(format!("--reached-at={REACHED_AT}"));
         options.more.push(format!("--copies={}", self.options.copies));
-        options.more.extend(self.options.no_leases.then(|| "--no-leases".to_owned()));
+        options.more.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
         let mut cluster = LocalCluster::prepare(options)?;
         let mut disk = None;
         let gets_full = nemeses.contains(&Nemesis::FullDisk);

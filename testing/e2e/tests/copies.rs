@@ -224,6 +224,27 @@ fn a_copy_of_another_cluster_is_refused_and_the_others_go_on() -> anyhow::Result
 }
 
 #[test]
+fn a_start_without_the_disks_gives_nothing_up() -> anyhow::Result<()> {
+    scenario(async {
+        let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
+        cluster.stop().await?;
+        let hosts = ["kv-0", "kv-1", "kv-2"].map(|host| cluster.data.join(host));
+        hosts.iter().try_for_each(|host| fs::rename(host, host.with_extension("away")))?;
+        cluster.launch()?;
+        wait_for_reason(&cluster, "kv-0 has no copy left:").await?;
+        ensure!(ringkv(&cluster, &["accept-loss", "kv-0"], 64)?.contains("mounted"));
+        cluster.stop().await?;
+        for host in hosts {
+            fs::remove_dir_all(&host)?;
+            fs::rename(host.with_extension("away"), host)?;
+        }
+        cluster.launch()?;
+        cluster.wait_ready().await?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
 fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::prepare(with_copies(2))?;

@@ -19,7 +19,7 @@ const PAUSE: Duration = Duration::from_millis(30);
 
 impl Fleet {
     pub(super) fn policy<'a>(&self, cluster: &'a ClusterFile) -> CopyPolicy<'a> {
-        let replace_after = self.options.replace_after;
+        let replace_after = self.replace_after;
         CopyPolicy { hosts: &cluster.wanted, copies: cluster.copies.into(), replace_after }
     }
 

@@ -96,7 +96,7 @@ impl Fleet {
 
     async fn take(self: &Arc<Self>, server: &str, due: Due) -> anyhow::Result<()> {
         match due {
-            Due::Share | Due::Planned(CopyStep::Refound) => {
+            Due::Share => {
                 self.regroup(server, Some(server), STOP_GRACE).await?;
             }
             Due::Planned(CopyStep::Dissolve) => self.regroup(server, None, STOP_GRACE).await?,
@@ -118,6 +118,8 @@ impl Fleet {
             }
             Due::Planned(CopyStep::Remove(host)) => {
                 let copy = Copy::new(server, &host);
+                self.console
+                    .say(&format!("{server} needs its copy on {host} no more; deleting it"));
                 let running = self.state().running.remove_entry(&copy);
                 let _ = timeout(MAX_DISK_WAIT, stop_all(running, Duration::ZERO)).await;
                 self.discard(copy).await;

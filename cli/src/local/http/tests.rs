@@ -14,7 +14,7 @@ use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::local::cluster_file::ClusterFile;
 use crate::local::data_dir::DataDir;
-use crate::local::fleet::{CopyOptions, Fleet, Meeting};
+use crate::local::fleet::{Fleet, Meeting};
 use crate::local::keeper::Place;
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -33,14 +33,8 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let config = CoordinatorConfig::new(ClusterId(7), cluster.wanted.clone());
         let reached_at = Ipv4Addr::LOCALHOST.into();
         let meeting = Meeting { reached_at, coordinator_url: String::new() };
-        let fleet = Arc::new(Fleet::new(
-            data,
-            cluster,
-            Console::new(),
-            meeting,
-            Place::Apart,
-            CopyOptions::default(),
-        ));
+        let fleet =
+            Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart, PATIENCE));
         let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
             .await
             .expect("a coordinator");

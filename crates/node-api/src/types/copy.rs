@@ -58,6 +58,8 @@ pub enum Standing {
     },
     /// It answers, and lacks writes or does not vote yet.
     Behind,
+    /// It has no data, and no leader that would fill it.
+    Empty,
     /// It has other records than the leader after the same writes.
     Different,
     /// It does not answer.

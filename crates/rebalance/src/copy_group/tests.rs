@@ -1,6 +1,6 @@
 //! Hosts are letters, and so are the ids of their copies.
 
-use super::CopyStep::{Add, Dissolve, Refound, Remove};
+use super::CopyStep::{Add, Dissolve, Remove};
 use super::*;
 
 const REPLACE_AFTER: u64 = 600;
@@ -125,7 +125,8 @@ fn nothing_is_given_up_while_a_copy_may_have_data() {
     said(&mut group, "b").has_data = false;
     assert_eq!(group.last_copy().unwrap().host, "c");
     said(&mut group, "c").has_data = false;
-    assert_eq!(plan(&mut group, "abc", 3, 0), None);
+    assert_eq!(group.last_copy(), None);
     group.learn("a", Some(CopyState::default()));
-    assert_eq!(plan(&mut group, "abc", 3, 0), Some(Refound));
+    assert_eq!(plan(&mut group, "abc", 3, 0), None);
+    assert!(!group.last_copy().unwrap().has_data);
 }
