@@ -2,6 +2,7 @@
 //! back. Kills, pauses and cuts by the hundred are in the torture.
 
 use std::fs;
+use std::io;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
@@ -131,20 +132,20 @@ fn a_full_disk_on_one_host_refuses_no_write() -> anyhow::Result<()> {
             return Ok(());
         };
         let (mut cluster, mut history) = start_on(&[directory.path()]).await?;
-        let clients = Clients::start(PLAN, &cluster.resp, &history);
+        // Large values soon use up what journals have taken in advance.
+        let clients = Clients::start(Plan { value_bytes: 4_000, ..PLAN }, &cluster.resp, &history);
         disk.leave(20 << 20)?;
         wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
         wait_for_reason(&cluster, "the copy of kv-0 on kv-0 is not well: its disk is full").await?;
         // Each copy there gives up its reserve, and loses that as well.
-        wait::until("no byte is left", SETTLED_WITHIN, async || {
-            let reserve = |copy| directory.path().join(copy).join("store/engine/RESERVE");
-            let has_any = ["", "copies/kv-1", "copies/kv-2"].iter().any(|it| reserve(it).exists());
-            disk.leave(0)?;
-            ensure!(!has_any);
+        let filler = fs::File::create(directory.path().join("filler"))?;
+        wait::until("no copy there can write", SETTLED_WITHIN, async || {
+            io::copy(&mut io::repeat(0), &mut &filler).expect_err("the disk has an end");
+            let status = cluster.status().await?;
+            ensure!(status.servers.iter().flat_map(|it| &it.copies).all(|it| it.complete == 2));
             Ok(())
         })
         .await?;
-        wait_for(&cluster, "kv-0", |copies| copies.complete == 2).await?;
         wait_for_work(&clients).await?;
         disk.resize("1G")?;
         cluster.wait_settled(3).await?;
