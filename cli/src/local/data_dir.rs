@@ -121,6 +121,8 @@ impl DataDir {
         let (path, host) = (self.copy(copy), self.root.join(&copy.host));
         let delete = |entry: io::Result<fs::DirEntry>| match entry? {
             entry if entry.file_name() == GUESTS => Ok(()),
+            // A link may lead to a disk on which others have files, too.
+            entry if path.is_symlink() && entry.file_name() != "store" => Ok(()),
             entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
             entry => fs::remove_file(entry.path()),
         };
