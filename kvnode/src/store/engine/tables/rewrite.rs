@@ -25,8 +25,9 @@ const MAX_KEY_BYTES: usize = u16::MAX as usize;
 pub(in super::super) struct Pass {
     /// Up to where it has come.
     done: Option<UserKey>,
-    /// The list of tables at its end: while that stays, there is nothing to do.
-    finished: Option<u64>,
+    /// The list of tables at its start. With another one at its end a new pass follows: deletions
+    /// may have come for tables that this one had passed.
+    began: Option<u64>,
 }
 
 /// What came of the next table.
@@ -38,7 +39,7 @@ pub(super) enum Rewritten {
     Kept,
     /// A newer table lies within its range: lsm-tree can merge the two.
     Mergeable,
-    /// There is no next table.
+    /// There is nothing to do until tables change.
     End,
 }
 
@@ -61,14 +62,19 @@ fn rewrite_after(tree: &Tree, pass: &mut Pass) -> lsm_tree::Result<Rewritten> {
     let last = levels.level_count().saturating_sub(1);
     // The copy passes through the first level alone.
     let is_free = levels.level(0).is_some_and(|first| first.is_empty());
+    if !is_free || pass.done.is_none() && pass.began == Some(levels.id()) {
+        return Ok(Rewritten::End);
+    }
+    if pass.done.is_none() {
+        pass.began = Some(levels.id());
+    }
     let tables = |level: usize| levels.level(level).into_iter().flat_map(|level| level.iter());
     let is_next = |table: &&lsm_tree::Table| {
         pass.done.as_ref().is_none_or(|done| table.metadata.key_range.min() > done)
     };
-    let old = tables(last).flat_map(|run| run.iter()).find(is_next);
-    let Some(old) = old.filter(|_| is_free && pass.finished != Some(levels.id())) else {
-        *pass = Pass { done: None, finished: Some(levels.id()) };
-        return Ok(Rewritten::End);
+    let Some(old) = tables(last).flat_map(|run| run.iter()).find(is_next) else {
+        pass.done = None;
+        return Ok(Rewritten::Kept);
     };
     let range = &old.metadata.key_range;
     pass.done = Some(range.max().clone());

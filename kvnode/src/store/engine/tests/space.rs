@@ -56,6 +56,29 @@ fn what_was_deleted_leaves_the_disk_on_demand() {
     assert_eq!(all(&engine).len(), 10);
 }
 
+#[test]
+fn deletions_that_come_at_any_step_of_a_pass_free_their_space() {
+    let value = "v".repeat(3_000);
+    let keys = |every| (0..240).step_by(every).map(|number| format!("{number:03}"));
+    for n_steps in 1.. {
+        let ((_dir, tables), mut pass) = (new_tables(), Pass::default());
+        for some in keys(1).collect::<Vec<_>>().chunks(40) {
+            write_out(&tables, &some.iter().map(|key| put(key, &value)).collect::<Vec<_>>());
+            while tables.reclaim(&mut pass).unwrap() {}
+        }
+        let before = tables.n_bytes();
+        write_out(&tables, &keys(8).map(|key| remove(&key)).collect::<Vec<_>>());
+        let is_under_way = (0..n_steps).all(|_| tables.reclaim(&mut pass).unwrap());
+        write_out(&tables, &keys(2).map(|key| remove(&key)).collect::<Vec<_>>());
+        while tables.reclaim(&mut pass).unwrap() {}
+        let after = tables.n_bytes();
+        assert!(after < before * 11 / 20, "{after} of {before}, after {n_steps} steps");
+        if !is_under_way {
+            return assert!(n_steps > 3, "a pass has several steps");
+        }
+    }
+}
+
 /// Each step writes out a memtable with these keys, put or removed; and may reclaim space then.
 type Step = (Vec<(u8, bool)>, bool);
 
