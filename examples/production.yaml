@@ -1,8 +1,7 @@
 # A starting point for production. What to adapt: the number and size of servers, the storage class,
 # and how clients come in.
 #
-# Each record has one copy, so the storage class should be one whose volumes survive the loss of a
-# disk, and can be attached to another machine: network disks, as the default classes of clouds are.
+# Each record has three copies, so local disks will do. A volume holds the shares of three servers.
 #
 # Disruption budgets come by themselves: a drain takes one server at a time.
 apiVersion: scheduling.k8s.io/v1
@@ -18,6 +17,7 @@ metadata:
   name: orders
 spec:
   replicas: 5
+  copies: 3
   durability: Always
   storage:
     size: 100Gi

@@ -16,6 +16,7 @@ concurrency:
 env:
   IMAGE: localhost/ringkv:e2e
   LOAD_IMAGE: localhost/ringkv-load:e2e
+  FIRST_IMAGE: localhost/ringkv:first
   HELM_VERSION: v4.3.1
 
 jobs:
@@ -24,6 +25,8 @@ jobs:
     timeout-minutes: 40
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - uses: docker/setup-buildx-action@v3
       - uses: docker/build-push-action@v6
         with:
@@ -33,7 +36,9 @@ jobs:
           load: true
           cache-from: type=gha
           cache-to: type=gha,mode=max
-      - name: The same under another name, to which a test rolls
+      - name: The first release, from which a test upgrades
+        run: git archive dfd6aa0 | docker build --load --tag "$FIRST_IMAGE" --file Containerfile -
+      - name: The present one under another name, to which a test rolls
         run: docker tag "$IMAGE" "$IMAGE-next"
       - name: Rust, as rust-toolchain.toml says
         run: rustup show active-toolchain || rustup toolchain install
@@ -56,7 +61,7 @@ jobs:
           USER 65532:65532
           ENTRYPOINT ["/ringkv-load"]
           END
-      - run: docker save "$IMAGE" "$IMAGE-next" "$LOAD_IMAGE" --output "$RUNNER_TEMP/images.tar"
+      - run: docker save "$IMAGE" "$IMAGE-next" "$FIRST_IMAGE" "$LOAD_IMAGE" --output "$RUNNER_TEMP/images.tar"
       - uses: actions/upload-artifact@v4
         with:
           name: images
@@ -85,6 +90,8 @@ jobs:
             node: v1.33.7@sha256:d26ef333bdb2cbe9862a0f7c3803ecc7b4303d8cea8e814b481b09949d353040
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
       - name: Rust, as rust-toolchain.toml says
         run: rustup show active-toolchain || rustup toolchain install
       - uses: actions/cache@v4
@@ -123,12 +130,16 @@ jobs:
           path: ${{ runner.temp }}
       - run: kind load image-archive "$RUNNER_TEMP/images.tar" --name e2e
       - run: kind get kubeconfig --name e2e > "$RUNNER_TEMP/kubeconfig"
+      - run: git archive dfd6aa0 charts | tar --extract --directory "$RUNNER_TEMP"
       - run: cargo xtask e2e
         env:
           KUBECONFIG: ${{ runner.temp }}/kubeconfig
           RINGKV_IMAGE: ${{ env.IMAGE }}
           RINGKV_NEXT_IMAGE: ${{ env.IMAGE }}-next
           RINGKV_LOAD_IMAGE: ${{ env.LOAD_IMAGE }}
+          RINGKV_FIRST_IMAGE: ${{ env.FIRST_IMAGE }}
+          RINGKV_FIRST_CHART: ${{ runner.temp }}/charts/ringkv
+          RINGKV_KIND_CLUSTER: e2e
           RINGKV_REQUIRE_KUBERNETES: "1"
       - name: What is there, if something failed
         if: failure()

@@ -11,6 +11,11 @@ annotations: {}
 # decide.
 replicas: null
 
+# On how many pods the data of each server is: 1, or 3 to outlive the loss of a machine or volume.
+copies: null
+# With three copies: for so long a pod may be away before its copies are made anew. 600 with null.
+replaceAfterSeconds: null
+
 # A HorizontalPodAutoscaler on the KvCluster. The chart then never sets the number of servers.
 autoscaling:
   enabled: false

@@ -8,7 +8,6 @@ mod keeper;
 mod log_file;
 mod part;
 mod ports;
-mod power_cut;
 mod process;
 mod ready;
 mod role;
@@ -149,7 +148,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
 
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());
-    let Settings { mut cluster, new, notes } =
+    let Settings { cluster, new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes {
         console.say(&format!("note: {note}"));
@@ -181,7 +180,6 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     http.demand(wait, &console)?;
     let servers = cluster.servers.iter().flat_map(ServerEntry::all_ports);
     ports::settle(&servers.collect::<Vec<u16>>(), wait);
-    power_cut::recover(&data, &mut cluster, &console).map_err(Failure::storage)?;
     data.store(&cluster).map_err(Failure::storage)?;
 
     scheduling::take_turns();

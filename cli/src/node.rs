@@ -19,7 +19,8 @@ use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
 
 /// Run one server of a cluster
 #[derive(Debug, Args)]
-#[command(after_help = EXAMPLES)]
+// A host starts each copy with its own arguments, followed by those that differ.
+#[command(after_help = EXAMPLES, args_override_self = true)]
 pub(crate) struct NodeArgs {
     /// Name in the ring, such as kv-1
     #[arg(long)]

@@ -3,6 +3,7 @@
 
 mod answer;
 mod copy;
+pub(crate) mod long_poll;
 mod problem;
 
 #[cfg(test)]
@@ -28,8 +29,8 @@ use crate::executor::{ControlRequest, ControlSender};
 use crate::ownership::{ChangeError, Message, Ownership};
 use crate::store::{HybridClock, Store};
 use crate::store_work;
-use answer::{Body, Refused};
-pub(crate) use copy::{CopyApi, serve_follower};
+pub(crate) use answer::{Body, Refused};
+pub(crate) use copy::{CopyApi, limit_copies, serve_follower};
 
 /// The longest body of a request, save for a change.
 const MAX_BODY_BYTES: usize = 2 << 20;
@@ -39,7 +40,7 @@ const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
 /// The longest body with keys: as the longest answer, which is where they come from.
 const MAX_KEYS_BODY_BYTES: usize = node_api::MAX_ANSWER_BYTES;
 
-const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
+pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PATHS: &str = "see GET /healthz, /readyz, /metrics and /admin/v1/state";
 
 /// What requests are answered from.
@@ -52,21 +53,21 @@ pub(crate) struct Api {
     pub(crate) control: ControlSender,
     /// For `/metrics`.
     pub(crate) registry: Arc<Registry>,
-    /// Where the server has several copies, that of this one.
-    pub(crate) copy: Option<CopyApi>,
 }
 
 /// Answers requests until it is time to finish and those that have begun are answered.
 pub(crate) async fn serve(
     listener: TcpListener,
     api: Api,
+    more: Router,
     token: Option<Secret>,
     drain: DrainToken,
 ) {
-    node_api::serve(listener, routes(api, token), drain).await;
+    node_api::serve(listener, routes(api, more, token), drain).await;
 }
 
-fn for_those_who_know<S: Clone + Send + Sync + 'static>(
+/// Has these paths ask for the token, if there is one.
+pub(crate) fn for_those_who_know<S: Clone + Send + Sync + 'static>(
     token: Option<Secret>,
     routes: Router<S>,
 ) -> Router<S> {
@@ -77,18 +78,16 @@ fn for_those_who_know<S: Clone + Send + Sync + 'static>(
 }
 
 /// Every path. Administration is for those who show the token, if there is one.
-fn routes(api: Api, token: Option<Secret>) -> Router {
+fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
     let change = post(change).layer(DefaultBodyLimit::max(MAX_CHANGE_BODY_BYTES));
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));
-    let mut administration = Router::new()
+    let administration = Router::new()
         .route("/admin/v1/state", get(state))
         .route("/admin/v1/ring", get(ring_document))
         .route("/admin/v1/count", post(count))
         .route("/admin/v1/change", change)
-        .route("/admin/v1/migrate-tags", migrate_tags);
-    if let Some(copy) = api.copy.clone() {
-        administration = administration.merge(copy::routes(copy));
-    }
+        .route("/admin/v1/migrate-tags", migrate_tags)
+        .merge(more.with_state(()));
     Router::new()
         .route("/healthz", get(async || "ok\n"))
         .route("/readyz", get(ready))

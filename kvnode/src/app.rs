@@ -99,6 +99,16 @@ pub(crate) fn runtime() -> Result<Runtime, RunError> {
     Builder::new_current_thread().enable_all().build().map_err(RunError::Start)
 }
 
+/// Has a new thread do this work.
+pub(crate) fn on_own_thread(
+    name: &str,
+    runtime: Runtime,
+    work: impl Future<Output = ()> + Send + 'static,
+) -> Result<(), RunError> {
+    let thread = std::thread::Builder::new().name(name.to_owned());
+    thread.spawn(move || runtime.block_on(work)).map(drop).map_err(RunError::Start)
+}
+
 /// Serves with a directory that is open, until `stop` says so. Everything is on disk then.
 pub(crate) fn serve(
     runtime: Runtime,

@@ -108,6 +108,13 @@ impl Config {
         self.drain_wait / 2
     }
 
+    /// For how long of that commands are still read. Nobody is served until a leader has handed
+    /// over, and a router whose machine has died never says that it is done.
+    pub(crate) fn last_commands_wait(&self) -> Duration {
+        const BEFORE_HANDOVER: Duration = Duration::from_millis(50);
+        self.copies.as_ref().map_or(self.connections_drain_wait() / 2, |_| BEFORE_HANDOVER)
+    }
+
     /// What the decoder of commands takes.
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
         let limits = resp::Limits::default();

@@ -46,6 +46,8 @@ pub(crate) struct Opened {
     pub(crate) lock: Arc<VolumeLock>,
     /// Where the server has several copies, that of this one.
     pub(crate) copy: Option<CopyApi>,
+    /// More paths of administration.
+    pub(crate) routes: axum::Router,
 }
 
 /// What the control thread works with, beside the opened directory.
@@ -94,7 +96,7 @@ pub(crate) fn open_parts(
     let decisions = decisions.map_err(refused)?;
     let clock = HybridClock::open(dir, &store, wall)?;
     let identity = Identity { cluster: config.cluster, server: decisions.server().clone() };
-    Ok(Opened { identity, store, clock, decisions, lock, copy: None })
+    Ok(Opened { identity, store, clock, decisions, lock, copy: None, routes: axum::Router::new() })
 }
 
 /// Runs until it is time to drain.
@@ -103,12 +105,15 @@ pub(crate) async fn run(
     parts: ControlParts,
     drain: DrainToken,
 ) -> anyhow::Result<()> {
-    let Opened { identity, store, clock, decisions, lock: _lock, copy } = opened;
+    let Opened { identity, store, clock, decisions, lock: _lock, copy, routes } = opened;
     let ControlParts { config, http, peer, requests, mut registry, clients } = parts;
     let token = config.access.token;
     let ring = Arc::new(RingReader::new(config.addresses.ring_source));
     let read_ring = Arc::new(Notify::new());
     let (peers, known_peers) = watch::channel(Peers::default());
+    if let Some(copy) = &copy {
+        tokio::spawn(copy.relay_peers(peers.clone()));
+    }
     let (ownership, mailbox) = Ownership::new();
     // Told apart, so that the end of a server does not wait for what a silent peer leaves open.
     let (handoffs, handoff_token) = drain::channel();
@@ -146,8 +151,8 @@ pub(crate) async fn run(
     tasks.spawn(listen(context, peer));
     tasks.spawn(ownership::run_admission(admission, ring, read_ring, drain.clone()));
     let registry = Arc::new(registry);
-    let api = Api { ownership: ownership.clone(), store, clock, control: requests, registry, copy };
-    let serving = tokio::spawn(admin::serve(http, api, token, drain.clone()));
+    let api = Api { ownership: ownership.clone(), store, clock, control: requests, registry };
+    let serving = tokio::spawn(admin::serve(http, api, routes, token, drain.clone()));
 
     drain.signaled().await;
     handoffs.start();

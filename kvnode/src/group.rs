@@ -23,7 +23,6 @@ use shell::clock::SystemClock;
 use shell::exit;
 use shell::net::TcpListener;
 use shell::signal::Shutdown;
-use tokio::runtime::Runtime;
 use tokio::sync::mpsc;
 
 use crate::admin::CopyApi;
@@ -35,22 +34,11 @@ use crate::store::{CopyDisk, OpenError, Store, StoreError, ends_process, fatal};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};
-pub use offline::{discard_copy, found_group, last_entry, verify_copy};
+pub use offline::{discard_copy, found_group};
 pub(crate) use wire::fuzz as fuzz_frame;
 
-/// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the
-/// process itself.
-///
-/// # Errors
-/// It could not start, or a part of it ended by itself.
-pub fn run(config: &Config) -> Result<(), RunError> {
-    match &config.copies {
-        Some(copies) => match run_copy(config, copies)? {},
-        None => app::run(config),
-    }
-}
-
-fn run_copy(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunError> {
+/// Runs one copy, which ends the process itself.
+pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunError> {
     let (ending, (events, inbox)) = (Ending::default(), mpsc::unbounded_channel());
     stop_on_signal(config, ending.clone(), events.clone())?;
     let lock = control::lock(config)?;
@@ -68,7 +56,7 @@ fn run_copy(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunErr
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
     runtime.spawn(roster_file::keep(dir, api.roster.subscribe()));
     // The member is never dropped: the server would take that for a failure of its disk.
-    on_own_thread("copy", runtime, async move {
+    app::on_own_thread("copy", runtime, async move {
         match member.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
             Ok(()) => begin_again(),
@@ -85,7 +73,7 @@ fn run_copy(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunErr
             Store::with_engine(engine, config.store, ends_process(dir))
                 .map_err(|source| OpenError::Io { path: dir.to_owned(), source })
         })?;
-    opened.copy = Some(api);
+    (opened.routes, opened.copy) = (api.routes(), Some(api));
     // Handoffs are not waited for: the next leader goes on with them, as after a restart.
     let on_drained = Box::new(move || drop(events.send(Event::Drained)));
     let start = |data| DataServer { on_drained, ..data }.start();
@@ -108,7 +96,7 @@ fn stop_on_signal(
     let (runtime, limit) = (app::runtime()?, config.drain_wait + AFTER_DRAIN);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let mut signals = signals.map_err(RunError::Start)?;
-    on_own_thread("signals", runtime, async move {
+    app::on_own_thread("signals", runtime, async move {
         let reason = signals.asked().await;
         ending.stop.cancel();
         let _ = events.send(Event::Stop);
@@ -116,15 +104,6 @@ fn stop_on_signal(
         tokio::time::sleep(limit).await;
         std::process::exit(exit::FAILURE.into())
     })
-}
-
-fn on_own_thread(
-    name: &str,
-    runtime: Runtime,
-    work: impl Future<Output = ()> + Send + 'static,
-) -> Result<(), RunError> {
-    let thread = std::thread::Builder::new().name(name.to_owned());
-    thread.spawn(move || runtime.block_on(work)).map(drop).map_err(RunError::Start)
 }
 
 /// Takes the place of this process, and of all that it has in memory. Who watches over it sees no

@@ -13,6 +13,8 @@ mod executor;
 #[doc(hidden)]
 pub mod fuzzing;
 mod group;
+#[cfg(feature = "kubernetes")]
+mod host;
 #[doc(hidden)]
 pub mod hot_paths;
 mod metrics;
@@ -30,8 +32,22 @@ mod upkeep;
 
 pub use app::{Listeners, run_beside_others};
 pub use config::{Addresses, Config, CopiesConfig};
-pub use group::{discard_copy, found_group, last_entry, run, verify_copy};
+pub use group::{discard_copy, found_group};
 pub use node_api::Access;
 pub use ownership::RingSource;
 pub use run_error::RunError;
 pub use transfer::{HandoffLimits, Rests};
+
+/// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the
+/// process itself.
+///
+/// # Errors
+/// It could not start, or a part of it ended by itself.
+pub fn run(config: &Config) -> Result<(), RunError> {
+    match (&config.copies, &config.addresses.ring_source) {
+        (Some(copies), _) => match group::run(config, copies)? {},
+        #[cfg(feature = "kubernetes")]
+        (None, RingSource::Kubernetes(cluster)) => host::run(config, cluster),
+        (None, RingSource::Coordinator(_)) => app::run(config),
+    }
+}

@@ -45,6 +45,8 @@ pub(crate) struct Applied {
     pub(crate) is_set_written: bool,
     /// Whether an object was not as it was looked at: it is to be looked again.
     pub(crate) has_changed: bool,
+    /// Whether a role, its binding or a network policy was refused.
+    pub(crate) lacks_access: bool,
     /// The first refusal.
     pub(crate) refused: Option<Obstacle>,
 }
@@ -68,11 +70,13 @@ pub(crate) async fn apply(
     let mut applied = Applied::default();
     for manifest in manifests {
         let is_set = manifest.kind.kind == StatefulSet::kind(&());
+        let gives_access = matches!(&*manifest.kind.kind, "Role" | "RoleBinding" | "NetworkPolicy");
         match apply_one(client, watched, written, manifest).await {
             Ok(Outcome::Unchanged) => {}
             Ok(Outcome::Written) => applied.is_set_written |= is_set,
             Ok(Outcome::Changed) => applied.has_changed = true,
             Err(obstacle) => {
+                applied.lacks_access |= gives_access;
                 applied.refused.get_or_insert(obstacle);
             }
         }

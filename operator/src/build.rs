@@ -39,14 +39,14 @@ pub(crate) fn objects(
     operator_namespace: &str,
 ) -> Vec<Manifest> {
     let mut objects = Vec::new();
-    objects.extend(access::of_nodes(cluster));
+    objects.extend(access::of_nodes(cluster, facts.copies.are_in_use));
     objects.extend(access::of_routers(cluster));
     objects.extend([
         services::of_nodes(cluster),
         services::of_routers(cluster),
-        disruption::of_nodes(cluster, facts.is_any_starting()),
+        disruption::of_nodes(cluster, facts, server_pods),
         disruption::of_routers(cluster),
-        network_policy::of_nodes(cluster, operator_namespace),
+        network_policy::of_nodes(cluster, operator_namespace, facts.copies.are_in_use),
         network_policy::of_routers(cluster),
         stateful_set::build(cluster, facts.stateful_set.as_ref(), server_pods),
         router::build(cluster),

@@ -13,6 +13,7 @@ use tokio::sync::mpsc;
 use crate::apply::WrittenObjects;
 use crate::config::Config;
 use crate::coordinator::RunningCoordinator;
+use crate::hosting::Hosting;
 use crate::metrics::Metrics;
 use crate::watches::{Cluster, Watched};
 
@@ -40,6 +41,9 @@ pub(crate) struct Memory {
     pub(crate) written: WrittenObjects,
     /// While the cluster is not paused.
     pub(crate) coordinator: Option<RunningCoordinator>,
+    pub(crate) hosting: Option<Hosting>,
+    /// Whether copies wait for some time to pass, or for a machine.
+    pub(crate) is_waiting: bool,
     /// Looks that failed, since the last that did not.
     pub(crate) failures: u32,
 }

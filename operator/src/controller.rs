@@ -94,7 +94,9 @@ fn settle<E: Display>(context: &Context, outcome: Outcome<E>) {
         Ok(_) => "done",
         Err(controller::Error::ObjectNotFound(cluster)) => {
             let (namespace, name) = (cluster.namespace.unwrap_or_default(), cluster.name);
-            context.memories().remove(&ClusterName { namespace, name });
+            let gone = ClusterName { namespace, name };
+            context.memories().remove(&gone);
+            context.metrics.copies.forget(&gone);
             "gone"
         }
         Err(controller::Error::ReconcilerFailed(error, cluster)) => {

@@ -8,6 +8,7 @@ use kube::Client;
 use kube::runtime::reflector::ObjectRef;
 use node_api::{Secret, ServerAddresses};
 use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
+use ring::RingDocument;
 use tokio::sync::{mpsc, watch};
 
 use crate::ring_store::ResourceRingStore;
@@ -39,7 +40,6 @@ impl RunningCoordinator {
         news: mpsc::Sender<ObjectRef<Cluster>>,
     ) -> Result<Self, RingStoreError> {
         let spec = &cluster.spec;
-        let initial = (0..spec.replicas).map(|one| cluster.names().server(one)).collect();
         let rate = spec.rebalance.max_bytes_per_second;
         let config = CoordinatorConfig {
             name_prefix: cluster.name.clone(),
@@ -52,13 +52,13 @@ impl RunningCoordinator {
             max_bytes_per_second: rate.and_then(|rate| u64::try_from(rate).ok()),
             poll_idle: POLL_IDLE,
             token: Some(token.clone()),
-            ..CoordinatorConfig::new(cluster.id, initial)
+            ..CoordinatorConfig::new(cluster.id, cluster.servers())
         };
         let store = ResourceRingStore::new(client, cluster);
         let directory = watch::Sender::new(addresses);
         let coordinator = Coordinator::start(config, store, directory.subscribe()).await?;
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
-        tokio::spawn(tell(coordinator.watch_status(), object, news));
+        tokio::spawn(tell(coordinator.watch_status(), TELL_EVERY, object, news));
         Ok(Self { coordinator, settings: (cluster.id, spec.rebalance, token), directory })
     }
 
@@ -73,6 +73,11 @@ impl RunningCoordinator {
         self.coordinator.watch_membership().borrow().is_some()
     }
 
+    /// That ring document.
+    pub(crate) fn document(&self) -> Option<RingDocument> {
+        Some(self.coordinator.watch_membership().borrow().as_ref()?.document.clone())
+    }
+
     /// Tells it where the servers are.
     pub(crate) fn relocate(&self, addresses: BTreeMap<String, ServerAddresses>) {
         self.directory.send_if_modified(|known| {
@@ -83,13 +88,14 @@ impl RunningCoordinator {
     }
 }
 
-/// Has the cluster looked at when its coordinator has news; ends with the coordinator.
-async fn tell<T>(
+/// Has the cluster looked at when there are news, at most so often; ends with their sender.
+pub(crate) async fn tell<T>(
     mut status: watch::Receiver<T>,
+    every: Duration,
     cluster: ObjectRef<Cluster>,
     news: mpsc::Sender<ObjectRef<Cluster>>,
 ) {
     while status.changed().await.is_ok() && news.send(cluster.clone()).await.is_ok() {
-        tokio::time::sleep(TELL_EVERY).await;
+        tokio::time::sleep(every).await;
     }
 }

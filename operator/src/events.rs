@@ -1,10 +1,12 @@
 //! Pure. What a person would ask about, as events of the resource.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use crd::{ConditionType, KvClusterStatus, RebalanceStatus, condition_reasons as reason};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 
-use crate::plan::Step;
+use crate::plan::{Replacement, Step};
 use crate::validate::ValidCluster;
 
 /// The longest note of an event, in characters.
@@ -21,8 +23,11 @@ pub(crate) fn normal(reason: &str, action: impl Into<String>, note: &str) -> Eve
     }
 }
 
-/// Something that somebody should look at.
+/// Something that somebody should look at. Events that are told as one keep the first note, which
+/// may name another pod; so here the action differs with the note.
 pub(crate) fn warning(reason: &str, action: &str, note: &str) -> Event {
+    let of_note = BuildHasherDefault::<DefaultHasher>::new().hash_one(note) as u32;
+    let action = format!("{action}/{of_note:08x}");
     Event { type_: EventType::Warning, ..normal(reason, action, note) }
 }
 
@@ -42,10 +47,23 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
             let note = format!("the volume of {server}, which owns nothing, is deleted");
             (server, "VolumeDeleted", "ScaleDown", note)
         }
-        Step::ReplacePod { server, is_broken, .. } => {
-            let why = if *is_broken { ", which did not run," } else { "" };
-            let note = format!("{server}{why} is replaced by one of the present specification");
-            (server, "PodReplaced", "Roll", note)
+        Step::GiveUpClaim { server, .. } => {
+            let note = format!("{server} cannot get to its volume; other pods fill a new one");
+            (server, "VolumeGivenUp", "Heal", note)
+        }
+        Step::ReplacePod { server, why, .. } => {
+            let present = "is replaced by one of the present specification";
+            let (action, note) = match why {
+                Replacement::Outdated => ("Roll", format!("{server} {present}")),
+                Replacement::Broken => ("Roll", format!("{server}, which did not run, {present}")),
+                Replacement::VolumeGoes | Replacement::Stranded => {
+                    ("Heal", format!("{server} is replaced by one with a new volume"))
+                }
+                Replacement::Crowded(_) => {
+                    ("Spread", format!("{server} is restarted, to go to a machine of its own"))
+                }
+            };
+            (server, "PodReplaced", action, note)
         }
     };
     // With their pods, so that the events of two servers are not told as one.
@@ -84,18 +102,37 @@ pub(crate) fn between(
                 // Told as Unavailable.
                 reason::SERVERS_UNAVAILABLE | reason::ROUTERS_UNAVAILABLE => None,
                 reason::DATA_LOST | reason::DATA_UNREADABLE => Some("Serve"),
+                reason::COPIES_MISSING => Some("Heal"),
                 reason::VOLUMES_CANNOT_GROW => Some("GrowVolume"),
                 _ => Some("Reconcile"),
             };
             events.extend(action.map(|action| warning(&new.reason, action, &new.message)));
         }
         Some((true, false, _)) => {
-            events.push(normal("Recovered", "Reconcile", "nothing is wrong any more"));
+            events.push(normal("Recovered", "Reconcile", "no longer degraded"));
         }
         _ => {}
     }
+    if let Some((_, false, new)) = changed(ConditionType::Spread) {
+        events.push(warning(&new.reason, "Spread", &new.message));
+    }
+    events.extend(leader_changes(before, after).map(|(server, from, to)| {
+        let note = format!("{server} is led by its copy on {to} now, not by that on {from}");
+        normal("LeaderChanged", format!("Lead/{server}/{to}"), &note)
+    }));
     events.extend(of_ring(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
+}
+
+/// The servers that have another leader, each with the pods of the old and the new one.
+pub(crate) fn leader_changes<'a>(
+    before: &'a KvClusterStatus,
+    after: &'a KvClusterStatus,
+) -> impl Iterator<Item = (&'a String, &'a String, &'a String)> {
+    after.servers.iter().filter_map(|server| {
+        let from = before.servers.iter().find(|it| it.name == server.name)?.leader.as_ref()?;
+        Some((&server.name, from, server.leader.as_ref().filter(|to| *to != from)?))
+    })
 }
 
 fn of_ring(

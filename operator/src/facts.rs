@@ -1,6 +1,9 @@
 //! Pure. What the operator has seen of one cluster: pods, volume claims, the StatefulSet.
 
-use std::collections::BTreeMap;
+mod copies;
+mod machines;
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use crd::names::{CLUSTER_ID_LABEL, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -8,6 +11,8 @@ use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, Po
 use kube::ResourceExt;
 use node_api::ServerAddresses;
 
+pub(crate) use self::copies::{CopyFacts, GroupFacts};
+pub(crate) use self::machines::{MachineFacts, ZONE};
 use crate::quantity::bytes;
 
 /// On the claim of a server that retired: `<incarnation>`; `unused` if it never joined. No other
@@ -29,6 +34,12 @@ pub(crate) struct Facts {
     pub(crate) claims: BTreeMap<String, ClaimFacts>,
     /// Routers that answer clients.
     pub(crate) routers_available: i32,
+    /// Those of all servers and routers, also of pods that end.
+    pub(crate) images: BTreeSet<String>,
+    /// The nodes of Kubernetes by name, where the operator may see them.
+    pub(crate) machines: BTreeMap<String, MachineFacts>,
+    /// What the pods say themselves.
+    pub(crate) copies: CopyFacts,
 }
 
 /// The StatefulSet of the servers.
@@ -56,6 +67,11 @@ pub(crate) struct PodFacts {
     pub(crate) is_started: bool,
     /// Why it does not run: not scheduled, no image, crashes.
     pub(crate) trouble: Option<String>,
+    /// Whether it is not ready in a way that a new volume on another machine could mend.
+    pub(crate) is_stuck: bool,
+    pub(crate) machine: Option<String>,
+    /// Where Kubernetes labels pods with it.
+    pub(crate) zone: Option<String>,
 }
 
 /// The volume claim of a server.
@@ -77,6 +93,8 @@ pub(crate) struct ClaimFacts {
     pub(crate) resize_error: Option<String>,
     /// The cluster whose volume it is.
     pub(crate) cluster_id: Option<String>,
+    /// The machine for which it was made.
+    pub(crate) machine: Option<String>,
     /// The UIDs of those with whom it goes.
     pub(crate) owners: Vec<String>,
 }
@@ -114,8 +132,25 @@ impl PodFacts {
             is_running: containers().any(|one| runs(one).is_some()),
             is_started: containers().any(|one| one.started == Some(true)),
             trouble: trouble(status).filter(|_| !is_ready),
+            is_stuck: !is_ready && (pod.metadata.deletion_timestamp.is_some() || is_stuck(status)),
+            machine: pod.spec.as_ref().and_then(|spec| spec.node_name.clone()),
+            zone: pod.labels().get(ZONE).cloned(),
         }
     }
+}
+
+/// Whether no machine can have its volume, that is not attached, or its own machine has told
+/// nothing since it ran.
+fn is_stuck(status: &PodStatus) -> bool {
+    let unscheduled = trouble(status).unwrap_or_default().to_lowercase();
+    let mut conditions = status.conditions.iter().flatten();
+    let is_mounted =
+        conditions.any(|one| one.type_ == "PodReadyToStartContainers" && one.status == "True");
+    let waits = |one: &ContainerStatus| one.state.as_ref()?.waiting.as_ref()?.reason.clone();
+    let is_unattached = |one| !is_mounted && waits(one).as_deref() == Some("ContainerCreating");
+    let mut containers = status.container_statuses.iter().flatten();
+    ["volume node affinity", "volume's node affinity"].iter().any(|it| unscheduled.contains(it))
+        || containers.any(|one| is_unattached(one) || one.started == Some(true))
 }
 
 /// What keeps a pod from running, in the words of scheduler or kubelet; not what passes by itself.
@@ -165,6 +200,7 @@ impl ClaimFacts {
             capacity: capacity.map(|size| size.0.clone()).unwrap_or_default(),
             resize_error: resize_error(claim),
             cluster_id: claim.labels().get(CLUSTER_ID_LABEL).cloned(),
+            machine: claim.annotations().get("volume.kubernetes.io/selected-node").cloned(),
             owners: claim.owner_references().iter().map(|owner| owner.uid.clone()).collect(),
         }
     }
@@ -197,6 +233,18 @@ impl Facts {
         self.pods.values().any(|pod| {
             !pod.is_ready && !pod.is_started && (pod.is_running || pod.trouble.is_none())
         })
+    }
+
+    /// The server pods that are being deleted.
+    pub(crate) fn ending(&self) -> impl Iterator<Item = &str> {
+        self.pods.iter().filter(|(_, pod)| pod.is_terminating).map(|(name, _)| name.as_str())
+    }
+
+    /// Whether time, or a machine that is added, may make something due for copies.
+    pub(crate) fn wait_for_copies(&self) -> bool {
+        let is_any_stuck = self.pods.values().any(|pod| pod.is_stuck);
+        self.copies.are_in_use
+            && (is_any_stuck || !self.copies.are_settled() || !self.crowded().is_empty())
     }
 
     /// The size of the largest volume, as its claim has it.

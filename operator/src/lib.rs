@@ -20,6 +20,8 @@ mod events;
 mod facts;
 #[doc(hidden)]
 pub mod fuzzing;
+mod groups;
+mod hosting;
 mod http;
 mod lease;
 mod metrics;

@@ -1,5 +1,7 @@
 //! Shell. What the operator counts: requests to the API server, reconciles, whether it leads.
 
+mod copies;
+
 use std::sync::Arc;
 
 use anyhow::Context as _;
@@ -22,6 +24,7 @@ pub(crate) struct Metrics {
     pub(crate) reach: Reach,
     pub(crate) reconciles: Family<OutcomeLabels, Counter>,
     pub(crate) leads: Gauge,
+    pub(crate) copies: copies::CopyMetrics,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -48,6 +51,7 @@ impl Metrics {
         registry.register("reconciles", "Looks at a cluster by outcome", all.reconciles.clone());
         let help = "Whether this operator is the one that acts";
         registry.register("leads", help, all.leads.clone());
+        all.copies.register(registry);
         Arc::new(all)
     }
 

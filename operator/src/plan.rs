@@ -4,6 +4,8 @@
 //! coordinator of the ring; here it is decided which servers it shall bring together, how many pods
 //! there have to be for that, which pod may be replaced now, and which volume may go.
 
+mod healing;
+
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -45,7 +47,24 @@ pub(crate) enum Step<'a> {
     /// Delete the claim of a server that retired, or never joined.
     DeleteClaim { server: &'a str, claim: &'a ClaimFacts },
     /// Delete the pod, so that it comes back by the present specification.
-    ReplacePod { server: &'a str, pod: &'a PodFacts, is_broken: bool },
+    ReplacePod { server: &'a str, pod: &'a PodFacts, why: Replacement },
+    /// Delete a claim that its pod cannot get to. Other pods have all that is on it.
+    GiveUpClaim { server: &'a str, claim: &'a ClaimFacts },
+}
+
+/// Why a pod is replaced.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Replacement {
+    /// It is of an older revision.
+    Outdated,
+    /// That, and it does not get to run.
+    Broken,
+    /// Its claim is being deleted.
+    VolumeGoes,
+    /// That, and its machine may never confirm its end.
+    Stranded,
+    /// It shares a machine or zone with another copy of some server, while these are free.
+    Crowded(Vec<String>),
 }
 
 /// As in "cannot ...".
@@ -58,9 +77,15 @@ impl fmt::Display for Step<'_> {
             Self::OwnClaim { claim, .. } => ("take the owner from", claim),
             Self::GrowClaim { claim, .. } => ("grow", claim),
             Self::DeleteClaim { claim, .. } => ("delete", claim),
-            Self::ReplacePod { server, is_broken, .. } => {
-                let broken = if *is_broken { "broken " } else { "" };
-                return write!(f, "replace {broken}pod {server}");
+            Self::GiveUpClaim { claim, .. } => ("give up", claim),
+            Self::ReplacePod { server, why, .. } => {
+                let which = match why {
+                    Replacement::Outdated | Replacement::VolumeGoes => "",
+                    Replacement::Broken => "broken ",
+                    Replacement::Stranded => "stranded ",
+                    Replacement::Crowded(_) => "crowded ",
+                };
+                return write!(f, "replace {which}pod {server}");
             }
         };
         write!(f, "{action} volume claim {}", claim.name)
@@ -75,7 +100,8 @@ impl<'a> View<'a> {
         let steps = claims.flat_map(|(server, claim)| {
             [self.ownership(server, claim), self.settle_claim(server, claim, pods)]
         });
-        let steps = steps.chain([mark, self.replacement()]).flatten().collect();
+        let of_pods = self.healing().or_else(|| self.replacement()).or_else(|| self.spreading());
+        let steps = steps.chain([mark, of_pods]).flatten().collect();
         Plan { members: self.members(), pods, steps, outdated_pods: self.outdated().count() }
     }
 
@@ -85,8 +111,7 @@ impl<'a> View<'a> {
             let claim = self.facts.claims.get(server);
             claim.is_none_or(|claim| !claim.is_terminating && claim.retired.is_none())
         };
-        let wanted =
-            (0..self.cluster.spec.replicas).map(|number| self.cluster.names().server(number));
+        let wanted = self.cluster.servers().into_iter();
         wanted.filter(|server| self.is_listed(server) || is_free(server)).collect()
     }
 
@@ -132,6 +157,9 @@ impl<'a> View<'a> {
         if self.document.is_none() || self.is_listed(server) || self.is_wanted(server) {
             return false;
         }
+        if self.hosts_copies(server) {
+            return false;
+        }
         // What a silent server might own, somebody else is known to own.
         let is_settled = self.ring.state == ClusterState::Converged && self.ring.lost.is_empty();
         match self.server(server) {
@@ -139,14 +167,15 @@ impl<'a> View<'a> {
             Some(status) => status.incarnation.is_none() && is_settled,
             None => {
                 let pod = self.facts.pods.get(server);
-                pod.is_none_or(|pod| pod.address.is_none()) && is_settled
+                let is_empty = self.facts.copies.answering.get(server) == Some(&0);
+                (is_empty || pod.is_none_or(|pod| pod.address.is_none())) && is_settled
             }
         }
     }
 
     /// Whether the coordinator has taken note of which servers are wanted: no ring document that
     /// lists others is being committed.
-    fn is_heard(&self) -> bool {
+    pub(crate) fn is_heard(&self) -> bool {
         let wished: BTreeSet<&String> = self.ring.wished.iter().collect();
         self.members().iter().collect::<BTreeSet<_>>() == wished
     }
@@ -171,7 +200,7 @@ impl<'a> View<'a> {
         claim.cluster_id == Some(self.cluster.id.to_string())
     }
 
-    fn is_claim_ending(&self, server: &str) -> bool {
+    pub(crate) fn is_claim_ending(&self, server: &str) -> bool {
         self.facts.claims.get(server).is_some_and(|claim| claim.is_terminating)
     }
 
@@ -230,13 +259,18 @@ impl<'a> View<'a> {
         // recovering, and is waited for.
         let is_broken = |pod: &PodFacts| !pod.is_ready && !pod.is_running && pod.trouble.is_some();
         if let Some((server, pod)) = outdated().find(|(_, pod)| is_broken(pod)) {
-            return Some(Step::ReplacePod { server, pod, is_broken: true });
+            return Some(Step::ReplacePod { server, pod, why: Replacement::Broken });
+        }
+        // Nor does one whose copies are missing anyway.
+        if let Some((server, pod)) = outdated().find(|(it, pod)| !pod.is_ready && self.outlives(it))
+        {
+            return Some(Step::ReplacePod { server, pod, why: Replacement::Outdated });
         }
         // Whoever leaves is spared the way: it goes anyway.
         let staying = outdated().filter(|(server, _)| self.is_wanted(server));
         let (server, pod) =
             staying.max_by_key(|(server, _)| self.cluster.names().ordinal(server))?;
-        self.is_quiet().then_some(Step::ReplacePod { server, pod, is_broken: false })
+        self.is_quiet().then_some(Step::ReplacePod { server, pod, why: Replacement::Outdated })
     }
 
     /// Whether one server may be away for a moment: all others are there, and nothing moves.
@@ -246,8 +280,12 @@ impl<'a> View<'a> {
             self.server(name).is_some_and(|one| one.ready)
                 && self.facts.pods.get(name).is_some_and(|pod| pod.is_ready)
         };
+        // On a dead machine the pod of a server that has left never ends.
+        let has_left =
+            |pod| !self.is_wanted(pod) && !self.is_listed(pod) && !self.hosts_copies(pod);
         handoffs.into_iter().all(|handoff| handoff.state.is_over())
-            && self.facts.pods.values().all(|pod| !pod.is_terminating)
+            && self.facts.ending().all(has_left)
+            && self.facts.copies.are_complete()
             && self.document.is_some_and(|document| {
                 // A ring document has a member at least.
                 document.leaving.is_empty() && document.members.iter().all(|one| serves(&one.name))

@@ -9,16 +9,17 @@ use crd::{AcceptedLoss, KvCluster, KvClusterStatus};
 use handoff::Server;
 use kube::Resource as _;
 use kube::runtime::controller::Action;
-use node_api::Secret;
+use node_api::{Secret, ServerAddresses};
 use rebalance::{Coordinator, Rebalance};
 
 use crate::apply::apply;
 use crate::build::objects;
 use crate::context::{Context, Memory, name_of};
 use crate::coordinator::RunningCoordinator;
-use crate::facts::Facts;
+use crate::facts::{CopyFacts, Facts};
+use crate::hosting::{Hosting, draw_group};
 use crate::obstacle::Obstacle;
-use crate::plan::Step;
+use crate::plan::{Replacement, Step};
 use crate::status::Pending;
 use crate::validate::{ValidCluster, validate};
 use crate::view::View;
@@ -28,6 +29,8 @@ use crate::{cluster_id, events, secrets, steps};
 
 /// Pause before another look where what was seen has changed meanwhile.
 const LOOK_AGAIN: Duration = Duration::from_millis(500);
+/// The same while copies are not where they shall be.
+const LOOK_AFTER_COPIES: Duration = Duration::from_secs(2);
 
 /// Brings a cluster one step nearer to its specification, and tells how it stands.
 ///
@@ -47,9 +50,11 @@ pub(crate) async fn reconcile(
     let look = Look { context: &context, object: &object, memory: &mut memory };
     let result = Box::pin(look.run()).await;
     memory.failures = if result.is_ok() { 0 } else { memory.failures.saturating_add(1) };
+    let later = memory.is_waiting.then_some(LOOK_AFTER_COPIES);
     context.memories().insert(name_of(&object), memory);
     // The next look comes with a change; or soon, where this one was not to its end.
-    result.map(|is_done| if is_done { Action::await_change() } else { Action::requeue(LOOK_AGAIN) })
+    let next = if result? { later } else { Some(LOOK_AGAIN) };
+    Ok(next.map_or_else(Action::await_change, Action::requeue))
 }
 
 /// One look at one cluster.
@@ -111,10 +116,13 @@ impl Look<'_> {
                 Err(Obstacle::Invalid(format!("it cannot be read: {invalid}; change or delete it")))
             }
         };
-        let cluster = cluster.inspect_err(|_| self.memory.coordinator = None)?;
+        let cluster = cluster.inspect_err(|_| {
+            (self.memory.coordinator, self.memory.hosting) = (None, None);
+            self.context.metrics.copies.forget(&name_of(self.object));
+        })?;
         let id = cluster_id::settle(client, cluster).await?;
         let ClusterName { namespace, name } = name_of(self.object);
-        let facts = watched.facts(&namespace, &name);
+        let mut facts = watched.facts(&namespace, &name);
         let valid = validate(cluster, id, &config.image).map_err(|why| {
             // Servers that come back elsewhere are found all the same.
             if let Some(coordinator) = &self.memory.coordinator {
@@ -123,9 +131,22 @@ impl Look<'_> {
             Obstacle::Invalid(why)
         })?;
         let token = secrets::provide(client, watched, &valid).await?;
-        let coordinator = self.coordinator(cluster, &valid, &facts, token).await?;
-        self.accept_losses(cluster, &coordinator).await;
-        self.carry_out(&valid, &facts, &coordinator).await
+        if valid.spec.copies > 1 {
+            facts.machines = watched.machines();
+        }
+        let mut hosting = match self.memory.hosting.take() {
+            Some(hosting) if hosting.is_usable(&valid, &token) => hosting,
+            _ => Hosting::start(&valid, &facts, &token, self.context.news.clone()).await,
+        };
+        let document = self.memory.coordinator.as_ref().and_then(RunningCoordinator::document);
+        let document = document.or_else(|| cluster.status.as_ref()?.ring_document().ok()?);
+        hosting.look(&facts, document.as_ref());
+        let addresses = hosting.groups.addresses(&valid, &facts);
+        let coordinator = self.coordinator(cluster, &valid, &facts, addresses, token).await?;
+        let accepted = self.accept_losses(cluster, &coordinator).await;
+        let seen = self.carry_out(&valid, facts, &coordinator, &mut hosting, &accepted).await;
+        self.memory.hosting = Some(hosting);
+        Ok(seen)
     }
 
     /// The coordinator, started if it does not run with this specification, told where the servers
@@ -135,6 +156,7 @@ impl Look<'_> {
         cluster: &KvCluster,
         valid: &ValidCluster,
         facts: &Facts,
+        addresses: BTreeMap<String, ServerAddresses>,
         token: Secret,
     ) -> Result<Coordinator, Obstacle> {
         let client = &self.context.client;
@@ -155,7 +177,7 @@ impl Look<'_> {
         // Without a ring document it begins only once every volume that there is can be asked for
         // its past.
         let is_ready = has_ring(cluster) || knows_ring(self.memory) || facts.all_volumes_answer();
-        let addresses = if is_ready { facts.addresses() } else { BTreeMap::new() };
+        let addresses = if is_ready { addresses } else { BTreeMap::new() };
         let usable = self.memory.coordinator.take().filter(|one| one.is_usable(valid, &token));
         let running = match usable {
             Some(running) => {
@@ -174,34 +196,47 @@ impl Look<'_> {
 
     /// Losses that a person has accepted, by name and incarnation. An acceptance that fits none is
     /// of no effect: the loss has been made good, or was never reported.
-    async fn accept_losses(&self, cluster: &KvCluster, coordinator: &Coordinator) {
+    async fn accept_losses(
+        &self,
+        cluster: &KvCluster,
+        coordinator: &Coordinator,
+    ) -> Vec<AcceptedLoss> {
         let accepted = match cluster.accepted_losses() {
             Ok(accepted) => accepted,
             Err(invalid) => {
                 let event = events::warning("NotAccepted", "Accept", &invalid.to_string());
-                return self.context.publish(self.object, event).await;
+                self.context.publish(self.object, event).await;
+                Vec::new()
             }
         };
-        for AcceptedLoss { server, incarnation } in accepted {
+        for AcceptedLoss { server, incarnation } in accepted.clone() {
             let note = format!("the loss of the volume {incarnation} of {server} is accepted");
             if coordinator.accept_data_loss(Server { name: server, incarnation }).is_ok() {
                 let event = events::normal("LossAccepted", "Accept", &note);
                 self.context.publish(self.object, event).await;
             }
         }
+        accepted
     }
 
     /// Plans, and does what is planned.
     async fn carry_out(
         &mut self,
         cluster: &ValidCluster,
-        facts: &Facts,
+        mut facts: Facts,
         coordinator: &Coordinator,
-    ) -> Result<Seen, Obstacle> {
+        hosting: &mut Hosting,
+        accepted: &[AcceptedLoss],
+    ) -> Seen {
         let Context { client, config, watched, .. } = self.context;
         let ring = coordinator.status();
         let membership = coordinator.watch_membership().borrow().clone();
         let document = membership.as_ref().map(|membership| &membership.document);
+        let view = View { cluster, facts: &facts, document, ring: &ring };
+        let mut orders = hosting.groups.orders(&view, accepted, draw_group);
+        let (moved, refusals) = (hosting.moved.clone(), hosting.refusals.clone());
+        facts.copies = CopyFacts { moved, refusals, ..hosting.groups.facts(cluster, &facts) };
+        let facts = &facts;
         let view = View { cluster, facts, document, ring: &ring };
         let plan = view.plan();
         if let Err(error) = coordinator.set_members(&plan.members) {
@@ -213,6 +248,11 @@ impl Look<'_> {
         }
         let manifests = objects(cluster, facts, plan.pods, &config.own_namespace);
         let applied = apply(client, watched, &mut self.memory.written, manifests).await;
+        // A server that becomes a host needs the role and the network policy for that.
+        orders.retain(|order| !applied.lacks_access || !matches!(order.seen, Some((_, None))));
+        hosting.order(facts, &orders).await;
+        self.memory.is_waiting = !orders.is_empty() || facts.wait_for_copies();
+        self.context.metrics.copies.set(&name_of(self.object), &view);
         let mut outdated_pods = plan.outdated_pods;
         match facts.stateful_set.as_ref().filter(|_| applied.is_set_written) {
             Some(set) if set.replicas != plan.pods => {
@@ -227,21 +267,33 @@ impl Look<'_> {
         }
         let (mut is_done, mut refused) = (!applied.has_changed, applied.refused);
         for step in &plan.steps {
-            match steps::take(client, cluster, step).await {
-                Ok(true) => {
-                    if let Some(event) = events::of_step(step, cluster) {
-                        self.context.publish(self.object, event).await;
-                    }
-                }
-                Ok(false) => is_done = false,
-                Err(obstacle) => {
-                    refused.get_or_insert(obstacle);
-                }
+            match self.take(cluster, step, hosting).await {
+                Ok(is_taken) => is_done &= is_taken,
+                Err(obstacle) => refused = refused.or(Some(obstacle)),
             }
         }
         let growing = plan.steps.iter().filter(|step| matches!(step, Step::GrowClaim { .. }));
         let pending = Pending { outdated_pods, growing_volumes: growing.count() };
         let status = view.status(pending, &self.before(), &now());
-        Ok(Seen { status, ended: ring.last_rebalance.clone(), is_done, refused })
+        Seen { status, ended: ring.last_rebalance.clone(), is_done, refused }
+    }
+
+    /// As [`steps::take`], and tells of it.
+    async fn take(
+        &self,
+        cluster: &ValidCluster,
+        step: &Step<'_>,
+        hosting: &mut Hosting,
+    ) -> Result<bool, Obstacle> {
+        if !steps::take(&self.context.client, cluster, step).await? {
+            return Ok(false);
+        }
+        if let Step::ReplacePod { server, why: Replacement::Crowded(free), .. } = step {
+            hosting.moved.extend(free.iter().map(|it| ((*server).to_owned(), it.clone())));
+        }
+        if let Some(event) = events::of_step(step, cluster) {
+            self.context.publish(self.object, event).await;
+        }
+        Ok(true)
     }
 }

@@ -1,10 +1,13 @@
 //! Pure. The status of the custom resource, from what has been seen and planned.
 
+mod copies;
+
 use crd::names::Component;
 use crd::{
     ACCEPT_DATA_LOSS, ConditionType, KvClusterStatus, RebalanceStatus, ServerState,
     condition_reasons as reason,
 };
+use handoff::Incarnation;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use rebalance::{ClusterState, Rebalance, ServerRole, ServerStatus};
 use ring::Phase;
@@ -45,12 +48,14 @@ impl View<'_> {
             (ConditionType::Degraded, degraded),
             (ConditionType::Rebalancing, self.rebalancing()),
         ];
+        let spread = self.spread().map(|verdict| (ConditionType::Spread, verdict));
         KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
             replicas: to_i32(self.facts.pods.len()),
             ready_replicas: to_i32(ready),
             ready: Some(format!("{ready}/{}", self.cluster.spec.replicas)),
+            copies: Some(format!("{}/{}", self.fewest_copies(), self.cluster.spec.copies)),
             phase: Some(phase),
             volume_size: self.facts.largest_volume().map(str::to_owned),
             selector: Some(self.cluster.names().selector_text(Component::Node)),
@@ -58,8 +63,10 @@ impl View<'_> {
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
             servers: self.ring.servers.iter().map(|one| self.server_state(one)).collect(),
             conditions: conditions
+                .into_iter()
+                .chain(spread)
                 .map(|(of, verdict)| verdict.condition(of, generation, before, now))
-                .into(),
+                .collect(),
         }
     }
 
@@ -80,6 +87,9 @@ impl View<'_> {
 
     /// Why a server does not answer: its pod knows better than whoever tried to reach it.
     fn cause(&self, server: &ServerStatus) -> String {
+        if let Some(cause) = self.lacks_leader(&server.name) {
+            return cause;
+        }
         let Some(pod) = self.facts.pods.get(&server.name) else {
             let set = &self.cluster.name;
             return format!("has no pod; kubectl events --for statefulset/{set} says why");
@@ -130,6 +140,9 @@ impl View<'_> {
                 format!("{outdated_pods} of {all} server pods are still of an older specification");
             return Verdict::yes(reason::ROLLING, message);
         }
+        if let Some(message) = self.copying() {
+            return Verdict::yes(reason::COPYING, message);
+        }
         if self.is_restarting() {
             return Verdict::yes(reason::RESTARTING, "a server pod is starting");
         }
@@ -153,6 +166,9 @@ impl View<'_> {
         if self.is_bootstrapped() && self.facts.routers_available == 0 {
             return Verdict::yes(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
+        if let Some(missing) = self.missing_copies() {
+            return Verdict::yes(reason::COPIES_MISSING, missing);
+        }
         let serving = self.ring.servers.iter().filter(|one| one.ready);
         let errors =
             serving.filter_map(|one| Some(format!("{}: {}", one.name, one.error.as_ref()?)));
@@ -162,7 +178,9 @@ impl View<'_> {
         if let Some(why) = self.stuck_volume() {
             return Verdict::yes(reason::VOLUMES_CANNOT_GROW, why);
         }
-        Verdict::no(reason::AS_SPECIFIED, "nothing is wrong")
+        // `kubectl get` shows this message.
+        let risk = self.spread().filter(|spread| !spread.holds).map(|spread| spread.message);
+        Verdict::no(reason::AS_SPECIFIED, risk.unwrap_or_else(|| "nothing is wrong".to_owned()))
     }
 
     /// A volume that should be larger, and whose driver cannot do it.
@@ -190,7 +208,7 @@ impl View<'_> {
         let is_member =
             |server: &str| self.of_role(ServerRole::Member).any(|one| one.name == server);
         let mut ending = self.facts.claims.iter().filter(|(_, claim)| claim.is_terminating);
-        if let Some((server, claim)) = ending.find(|(server, _)| is_member(server)) {
+        if let Some((server, claim)) = ending.find(|(it, _)| is_member(it) && !self.outlives(it)) {
             return Some(format!(
                 "the volume claim {} is being deleted: its data goes as soon as the pod {server} \
                  ends. Do not restart it; remove the server by scaling down, which moves its data",
@@ -198,12 +216,12 @@ impl View<'_> {
             ));
         }
         let serves = |name: &str| is_member(name) && self.server(name).is_some_and(|one| one.ready);
-        let wanted = (0..self.cluster.spec.replicas).map(|one| self.cluster.names().server(one));
+        let wanted = self.cluster.servers().into_iter();
         let stuck = wanted.filter(|server| !serves(server)).filter_map(|server| {
             let trouble = self.facts.pods.get(&server)?.trouble.as_ref()?;
             Some(format!("{server} does not run: {trouble}"))
         });
-        if let Some(stuck) = joined(stuck) {
+        if let Some(stuck) = joined(stuck.chain(self.facts.copies.refusals.iter().cloned())) {
             return Some(stuck);
         }
         let is_starting = self.ring.servers.iter().any(|one| one.incarnation.is_none());
@@ -239,17 +257,24 @@ impl View<'_> {
 
     /// What is lost, if anything is, and how to accept that.
     fn loss(&self) -> Option<String> {
-        let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
         joined(self.ring.lost.iter().map(|lost| {
             let handoff::Server { name: server, incarnation } = &lost.server;
             format!(
                 "the volume {incarnation} of {server} is gone, and with it {:.1} % of the ring. \
-                 Bring it back; or accept that this data is lost: kubectl annotate kvcluster \
-                 {name} --namespace {namespace} --overwrite \
-                 {ACCEPT_DATA_LOSS}={server}/{incarnation}",
-                lost.share * 100.0
+                 Bring it back; or accept that this data is lost: {}",
+                lost.share * 100.0,
+                self.acceptance(server, *incarnation)
             )
         }))
+    }
+
+    /// The command with which a person accepts a loss.
+    fn acceptance(&self, server: &str, loss: Incarnation) -> String {
+        let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
+        format!(
+            "kubectl annotate kvcluster {name} --namespace {namespace} --overwrite \
+             {ACCEPT_DATA_LOSS}={server}/{loss}"
+        )
     }
 
     /// What the cluster is doing, in a few words.
@@ -275,7 +300,10 @@ impl View<'_> {
             ServerRole::Leaving => "Leaving",
             ServerRole::Retired => "Retired",
         };
+        let group = self.facts.copies.groups.get(&one.name);
         ServerState {
+            leader: group.and_then(|group| group.last_leader.clone()),
+            copies: group.map(copies::standings).unwrap_or_default(),
             name: one.name.clone(),
             incarnation: one.incarnation.clone(),
             role: role.to_owned(),

@@ -4,15 +4,15 @@
 use crd::{KvCluster, KvClusterStatus, PvcRetention};
 use k8s_openapi::api::apps::v1::StatefulSet;
 use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod};
-use kube::api::{Api, DeleteParams, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, Patch, PatchParams, PostParams, Preconditions};
 use kube::{Client, Error};
 use planted::Bug;
 use serde_json::{Value, json};
 
 use crate::api_error::has_changed;
-use crate::facts::{ClaimFacts, RETIRED};
+use crate::facts::{ClaimFacts, PodFacts, RETIRED};
 use crate::obstacle::Obstacle;
-use crate::plan::Step;
+use crate::plan::{Replacement, Step};
 use crate::validate::ValidCluster;
 use crate::watches::api;
 
@@ -38,10 +38,11 @@ pub(crate) async fn take(
         }
         Step::OwnClaim { claim, is_owned } => own(client, cluster, claim, *is_owned).await,
         Step::DeleteClaim { server, claim } => delete(client, cluster, server, claim).await,
-        Step::ReplacePod { server, pod, .. } => {
-            let pods: Api<Pod> = api(client, namespace);
-            pods.delete(server, &only(&pod.uid, None)).await.map(|_| true)
+        Step::GiveUpClaim { claim, .. } => {
+            let this = only(&claim.uid, Some(&claim.resource_version));
+            claims.delete(&claim.name, &this).await.map(|_| true)
         }
+        Step::ReplacePod { server, pod, why } => replace(client, cluster, server, pod, why).await,
     };
     match result {
         Err(error) if has_changed(&error) => {
@@ -55,6 +56,36 @@ pub(crate) async fn take(
             Err(Obstacle::CannotGrow(format!("cannot {step}: {}", status.message)))
         }
         result => result.map_err(Obstacle::to(step)),
+    }
+}
+
+/// With copies a pod that runs is evicted: then the budget keeps a drain from taking another one at
+/// the same moment.
+async fn replace(
+    client: &Client,
+    cluster: &ValidCluster,
+    server: &str,
+    pod: &PodFacts,
+    why: &Replacement,
+) -> Result<bool, Error> {
+    let (pods, this) = (api::<Pod>(client, Some(&cluster.namespace)), only(&pod.uid, None));
+    if *why == Replacement::Stranded {
+        // Should it still run, it has another volume than its successor, and no vote.
+        return pods.delete(server, &this.grace_period(0)).await.map(|_| true);
+    }
+    if *why == Replacement::Broken || *why == Replacement::Outdated && cluster.spec.copies == 1 {
+        return pods.delete(server, &this).await.map(|_| true);
+    }
+    let eviction = json!({
+        "apiVersion": "policy/v1",
+        "kind": "Eviction",
+        "metadata": { "name": server },
+        "deleteOptions": this,
+    });
+    let post = PostParams::default();
+    match pods.create_subresource::<_, Value>("eviction", server, &post, &eviction).await {
+        Err(Error::Api(status)) if status.code == 429 => Ok(false),
+        evicted => evicted.map(|_| true),
     }
 }
 

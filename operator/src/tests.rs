@@ -3,11 +3,12 @@
 use http::{Request, Response};
 use kube::Client;
 use kube::client::Body;
-use rebalance::{ClusterState, ServerRole, ServerStatus, Status};
+use node_api::Standing;
+use rebalance::{ClusterState, Copies, ServerRole, ServerStatus, Status};
 use ring::{Placement, RingDocument};
 use serde_json::{Value, json};
 
-use crate::facts::{ClaimFacts, Facts, PodFacts, SetFacts};
+use crate::facts::{ClaimFacts, Facts, GroupFacts, MachineFacts, PodFacts, SetFacts};
 use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
 use crate::view::View;
@@ -76,7 +77,38 @@ pub(crate) fn at_rest(servers: i32) -> Case {
     case
 }
 
+/// The same with three copies, and pod N on the machine `mN`.
+pub(crate) fn with_copies(servers: i32) -> Case {
+    let mut case = at_rest(servers);
+    (case.cluster.spec.copies, case.facts.copies.are_in_use) = (3, true);
+    for number in 0..servers {
+        let wanted: Vec<_> = (0..3).map(|next| server((number + next) % servers)).collect();
+        let hosts = wanted.iter().map(|host| (host.clone(), Standing::Complete)).collect();
+        let (leader, settled) = (Some(server(number)), true);
+        let copies = Copies { wanted: 3, complete: 3, leader, hosts, settled, last: None };
+        let group = GroupFacts { copies, wanted, n_voters: 3, ..GroupFacts::default() };
+        case.facts.copies.groups.insert(server(number), group);
+        case.facts.copies.answering.insert(server(number), 3);
+        case.facts.machines.insert(format!("m{number}"), MachineFacts::default());
+        case.pod(&server(number)).machine = Some(format!("m{number}"));
+    }
+    case
+}
+
 impl Case {
+    /// All copies in this pod stand so.
+    pub(crate) fn copies_on(&mut self, pod: &str, standing: Standing) {
+        for GroupFacts { copies, .. } in self.facts.copies.groups.values_mut() {
+            copies.hosts.entry(pod.to_owned()).and_modify(|known| *known = standing);
+            copies.complete = copies.hosts.values().filter(|it| **it == Standing::Complete).count();
+            copies.settled = copies.complete == 3;
+        }
+    }
+
+    pub(crate) fn machine(&mut self, name: &str) -> &mut MachineFacts {
+        self.facts.machines.get_mut(name).expect("a machine")
+    }
+
     /// The server runs, is ready, and has a volume.
     pub(crate) fn run(&mut self, server: &str, role: ServerRole) {
         let pod = PodFacts {

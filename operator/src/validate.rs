@@ -39,6 +39,21 @@ impl ValidCluster {
         Names(&self.name)
     }
 
+    /// The servers that are asked for, by number.
+    pub(crate) fn servers(&self) -> Vec<String> {
+        (0..self.spec.replicas).map(|number| self.names().server(number)).collect()
+    }
+
+    /// Whether this is one of them.
+    pub(crate) fn wants(&self, server: &str) -> bool {
+        self.names().ordinal(server).is_some_and(|ordinal| ordinal < self.spec.replicas)
+    }
+
+    /// Of each server.
+    pub(crate) fn copies(&self) -> usize {
+        usize::try_from(self.spec.copies).unwrap_or(1)
+    }
+
     /// The resource as an owner: what it owns goes with it.
     pub(crate) fn as_owner(&self) -> OwnerReference {
         OwnerReference {
@@ -104,8 +119,12 @@ fn check_name(name: &str) -> Result<(), String> {
 fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
     let most_servers = i64::try_from(MAX_MEMBERS).unwrap_or(i64::MAX);
     let rate = spec.rebalance.max_bytes_per_second.unwrap_or(i64::MAX);
+    if ![1, 3].contains(&spec.copies) {
+        return Err(format!("copies is {}: change it to 1 or 3", spec.copies));
+    }
     for (field, value, min, max) in [
-        ("replicas", spec.replicas.into(), 1, most_servers),
+        ("replicas", spec.replicas.into(), spec.copies.into(), most_servers),
+        ("replaceAfterSeconds", spec.replace_after_seconds.into(), 10, i32::MAX.into()),
         ("virtualNodes", spec.virtual_nodes.into(), 1, MAX_VIRTUAL_NODES.into()),
         ("router.replicas", spec.router.replicas.into(), 1, 100),
         ("rebalance.parallelHandoffs", spec.rebalance.parallel_handoffs.into(), 1, 64),

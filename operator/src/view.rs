@@ -20,8 +20,7 @@ pub(crate) struct View<'a> {
 impl View<'_> {
     /// Whether the server is one of those that are asked for.
     pub(crate) fn is_wanted(&self, server: &str) -> bool {
-        let ordinal = self.cluster.names().ordinal(server);
-        ordinal.is_some_and(|ordinal| ordinal < self.cluster.spec.replicas)
+        self.cluster.wants(server)
     }
 
     /// Whether the ring document lists the server, so that it may own something.

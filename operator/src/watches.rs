@@ -12,7 +12,9 @@ use futures_util::stream::{BoxStream, SelectAll};
 use futures_util::{FutureExt, StreamExt, future};
 use k8s_openapi::NamespaceResourceScope;
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
-use k8s_openapi::api::core::v1::{PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount};
+use k8s_openapi::api::core::v1::{
+    Node, PersistentVolumeClaim, Pod, Secret, Service, ServiceAccount,
+};
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
@@ -24,7 +26,7 @@ use kube::runtime::{WatchStreamExt, watcher};
 use kube::{Client, Resource, ResourceExt};
 use serde::de::DeserializeOwned;
 
-use crate::facts::{ClaimFacts, Facts, PodFacts, SetFacts};
+use crate::facts::{ClaimFacts, Facts, MachineFacts, PodFacts, SetFacts};
 
 /// The custom resource; one that cannot be read does not keep the others from being read.
 pub(crate) type Cluster = DeserializeGuard<KvCluster>;
@@ -39,6 +41,7 @@ pub(crate) struct Watched {
     pods: Store<Pod>,
     claims: Store<PersistentVolumeClaim>,
     pub(crate) secrets: Store<Secret>,
+    machines: Store<Node>,
     kinds: Kinds,
 }
 
@@ -80,6 +83,7 @@ impl Watched {
             pods: watches.watch(),
             claims: watches.watch(),
             secrets: watches.watch(),
+            machines: watches.watch_machines(),
             kinds: watches.kinds,
         };
         (watched, watches.triggers)
@@ -104,7 +108,13 @@ impl Watched {
         let set = self.stateful_sets.get(&ObjectRef::new(cluster).within(namespace));
         let routers = self.deployments.get(&ObjectRef::new(&names.router()).within(namespace));
         let routers = routers.and_then(|routers| routers.status.as_ref()?.available_replicas);
-        let pods = of_cluster(&self.pods, namespace, cluster).into_iter().filter(|pod| {
+        let pods = of_cluster(&self.pods, namespace, cluster);
+        let running = pods.iter().filter(|pod| PodFacts::of(pod).address.is_some());
+        let containers = running.flat_map(|pod| pod.spec.iter().flat_map(|spec| &spec.containers));
+        let ours = [Component::Node, Component::Router].map(Component::as_str);
+        let ours = containers.filter(|container| ours.contains(&&*container.name));
+        let images = ours.filter_map(|container| container.image.clone()).collect();
+        let pods = pods.into_iter().filter(|pod| {
             let component = pod.labels().get(COMPONENT_LABEL);
             component.is_some_and(|component| component == Component::Node.as_str())
                 && names.ordinal(&pod.name_any()).is_some()
@@ -118,7 +128,14 @@ impl Watched {
             pods: pods.map(|pod| (pod.name_any(), PodFacts::of(&pod))).collect(),
             claims: claims.collect(),
             routers_available: routers.unwrap_or(0),
+            images,
+            ..Facts::default()
         }
+    }
+
+    /// The nodes of Kubernetes, by name.
+    pub(crate) fn machines(&self) -> BTreeMap<String, MachineFacts> {
+        self.machines.state().iter().map(|node| (node.name_any(), MachineFacts::of(node))).collect()
     }
 }
 
@@ -153,6 +170,24 @@ struct Watches<'a> {
 }
 
 impl Watches<'_> {
+    /// Nobody waits for these, and their changes cause no look. An operator of some namespaces may
+    /// not see them.
+    fn watch_machines(&mut self) -> Store<Node> {
+        let (store, writer) = reflector::store();
+        if self.namespace.is_none() {
+            let stream = watcher(Api::all(self.client.clone()), watcher::Config::default())
+                .default_backoff()
+                .modify(|node: &mut Node| {
+                    (node.status, node.metadata.managed_fields) = (None, None);
+                })
+                .reflect(writer)
+                .touched_objects()
+                .filter_map(|node| future::ready(cluster_of(node)));
+            self.triggers.push(stream.boxed());
+        }
+        store
+    }
+
     fn watch<K>(&mut self) -> Store<K>
     where
         K: Resource<DynamicType = (), Scope = NamespaceResourceScope>

@@ -17,7 +17,7 @@ use crate::watches::{Cluster, api};
 
 /// The fields of the status but the ring document, which is written by compare-and-swap alone. The
 /// first three are known whatever is in the way.
-const FIELDS: [&str; 11] = [
+const FIELDS: [&str; 12] = [
     "observedGeneration",
     "phase",
     "conditions",
@@ -25,6 +25,7 @@ const FIELDS: [&str; 11] = [
     "replicas",
     "readyReplicas",
     "ready",
+    "copies",
     "volumeSize",
     "selector",
     "rebalance",
@@ -64,6 +65,8 @@ pub(crate) async fn write_status(
             Err(error) => return Err(Obstacle::to("tell the status")(error)),
         }
     }
+    let n_changes = events::leader_changes(&before, &next).count();
+    context.metrics.copies.count_leader_changes(&name_of(object), n_changes);
     for event in events::between(&before, &next, ended.as_ref().map(|(_, ended)| ended)) {
         context.publish(object, event).await;
     }

@@ -110,7 +110,7 @@ pub(crate) struct Parts {
 
 pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
     config.clients_max = open_files::at_most(config.clients_max, Purpose::Clients);
-    let (source, administration) = source(&config.source)?;
+    let (source, administration) = source(&config)?;
     anyhow::ensure!(config.threads > 0, "a router needs one data thread at least");
     let http_listener = bind_alone(config.http_address, "HTTP")?;
     let http_address = http_listener.local_addr()?;
@@ -167,13 +167,16 @@ impl Control {
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Self { config, source, tables, http_listener, api, drain } = self;
         let drain_wait = config.drain_wait;
-        tokio::task::spawn_local(crate::control::run(source, tables, config));
-        http::serve(http_listener, api, drain, drain_wait).await
+        tokio::task::spawn_local(crate::control::run(source, tables.clone(), config));
+        http::serve(http_listener, api, drain, drain_wait).await?;
+        // The last commands of the data threads may wait for a new leader or owner.
+        let _ = tokio::time::timeout(drain_wait, tables.closed()).await;
+        Ok(())
     }
 }
 
-fn source(source: &Source) -> anyhow::Result<(MembershipSource, Administration)> {
-    match source {
+fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)> {
+    match &config.source {
         Source::Coordinator(url) => {
             let address = address_of(url).with_context(|| {
                 format!("the coordinator's URL: {url:?} is not of the form http://host:port")
@@ -186,7 +189,8 @@ fn source(source: &Source) -> anyhow::Result<(MembershipSource, Administration)>
         Source::Kubernetes { cluster, api_server } => {
             use crd::api::LazyClient;
             let client = api_server.clone().map_or_else(LazyClient::default, LazyClient::at);
-            let (source, facts) = KubernetesSource::new(cluster.clone(), client);
+            let token = config.access.token.clone();
+            let (source, facts) = KubernetesSource::new(cluster.clone(), client, token);
             let administration = Administration::Kubernetes { cluster: cluster.clone(), facts };
             Ok((MembershipSource::Kubernetes(Box::new(source)), administration))
         }

@@ -88,8 +88,10 @@ async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
                         None => tracing::warn!(%error, "no servers are known yet"),
                     }
                 }
-                sleep(pause).await;
-                pause = (pause * 2).min(BACKOFF.1);
+                if !source.backs_off() {
+                    sleep(pause).await;
+                    pause = (pause * 2).min(BACKOFF.1);
+                }
             }
         }
     }

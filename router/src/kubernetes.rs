@@ -12,11 +12,12 @@ use kube::core::DynamicObject;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
-use node_api::Membership;
+use node_api::{Membership, Secret};
 use tokio::sync::watch;
 
 mod advice;
 mod known;
+mod leaders;
 mod servers;
 mod status;
 
@@ -25,6 +26,7 @@ pub(crate) use known::Facts;
 pub(crate) use status::status;
 
 use known::Known;
+use leaders::Leaders;
 
 /// The watches, and what they have shown.
 pub(crate) struct KubernetesSource {
@@ -32,6 +34,7 @@ pub(crate) struct KubernetesSource {
     client: LazyClient,
     watches: Option<Watches>,
     known: Known,
+    leaders: Leaders,
     /// What is wrong with the KvCluster, told once.
     told: Option<String>,
     facts: watch::Sender<Arc<Facts>>,
@@ -52,10 +55,16 @@ impl KubernetesSource {
     pub(crate) fn new(
         cluster: ClusterName,
         client: LazyClient,
+        token: Option<Secret>,
     ) -> (Self, watch::Receiver<Arc<Facts>>) {
         let (facts, published) = watch::channel(Arc::default());
-        let known = Known::new(cluster.clone());
-        (Self { cluster, client, watches: None, known, told: None, facts }, published)
+        let (known, leaders) = (Known::new(cluster.clone()), Leaders::new(token));
+        (Self { cluster, client, watches: None, known, leaders, told: None, facts }, published)
+    }
+
+    /// Whether it rests by itself after a failure, and hears of new leaders meanwhile.
+    pub(crate) const fn backs_off(&self) -> bool {
+        self.watches.is_some()
     }
 
     /// Waits for one event of the watches; the membership, if it has changed with that.
@@ -74,8 +83,18 @@ impl KubernetesSource {
                 self.known.take_slice(&event.map_err(|error| self.failed(error, SLICES))?);
                 None
             }
-            else => return Err("the watches ended".to_owned()),
+            Some(hosts) = self.leaders.next() => {
+                self.known.take_hosts(hosts);
+                None
+            }
+            else => {
+                self.watches = None;
+                return Err("the watches ended".to_owned());
+            }
         };
+        if let Some((cluster, hosts)) = self.known.hosts() {
+            self.leaders.follow(cluster, &hosts);
+        }
         self.facts.send_replace(self.known.facts());
         if let Some(taken) = taken {
             let trouble = taken.err();
@@ -114,8 +133,7 @@ impl Watches {
             Api::namespaced_with(client.clone(), namespace, &api_resource());
         let this_one = watcher::Config::default().fields(&format!("metadata.name={name}"));
         let slices: Api<EndpointSlice> = Api::namespaced(client.clone(), namespace);
-        let of_nodes = format!("kubernetes.io/service-name={}", Names(name).nodes());
-        let of_nodes = watcher::Config::default().labels(&of_nodes);
+        let of_nodes = watcher::Config::default().labels(&Names(name).slice_selector());
         Self {
             clusters: watcher(clusters, this_one).default_backoff().boxed(),
             slices: watcher(slices, of_nodes).default_backoff().boxed(),

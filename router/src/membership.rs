@@ -15,6 +15,15 @@ pub(crate) enum MembershipSource {
 }
 
 impl MembershipSource {
+    /// Whether it may be asked again at once after an error.
+    pub(crate) fn backs_off(&self) -> bool {
+        match self {
+            Self::Coordinator(..) => false,
+            #[cfg(feature = "kubernetes")]
+            Self::Kubernetes(source) => source.backs_off(),
+        }
+    }
+
     /// Waits for a membership that differs from the known one, for some bounded time. `None`: still
     /// the same. An error says why there is none.
     pub(crate) async fn next(

@@ -7,7 +7,8 @@ use std::process::Command;
 
 use anyhow::{Context as _, ensure};
 use cluster::Image;
-use stages::{Beside, Options, Report, release, root};
+use stages::processes::output_of;
+use stages::{Beside, Options, Report, cargo, release, root};
 
 /// The image as the chart names it, so that the README's commands find it.
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
@@ -15,6 +16,11 @@ const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"))
 const NEXT_IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"), "-next");
 /// The load that tests put on a cluster.
 const LOAD_IMAGE: &str = "localhost/ringkv-load:e2e";
+/// What counts as released, from which a test upgrades.
+const FIRST_COMMIT: &str = "dfd6aa0";
+const FIRST_IMAGE: &str = "localhost/ringkv:first";
+/// Among the words: tests of copies take their full size, one at a time.
+const LONG: &str = "--long";
 /// Where it is set, nothing is skipped for want of a Kubernetes.
 const REQUIRED: &str = "RINGKV_REQUIRE_KUBERNETES";
 /// So many scenarios run at a time.
@@ -62,6 +68,9 @@ fn on_test_cluster(report: &mut Report, options: Options, words: &[String]) -> a
     let mut archives = Vec::new();
     report.call("images", || {
         archives = pack()?;
+        if words.iter().any(|word| word == LONG) {
+            archives.push(pack_first_release()?);
+        }
         Ok(())
     })?;
     let directory = root().join("target/cluster");
@@ -98,6 +107,27 @@ fn pack() -> anyhow::Result<Vec<PathBuf>> {
     Ok(archives)
 }
 
+fn first_release() -> PathBuf {
+    root().join("target/first-release")
+}
+
+/// Builds it, without optimization; the archive of its image.
+fn pack_first_release() -> anyhow::Result<PathBuf> {
+    let (sources, target) = (first_release(), format!("{}-unknown-linux-gnu", env::consts::ARCH));
+    let archive = sources.with_extension("tar");
+    std::fs::create_dir_all(&sources)?;
+    let mut git = Command::new("git");
+    output_of(git.args(["archive", FIRST_COMMIT, "--output"]).arg(&archive).current_dir(root()))?;
+    output_of(Command::new("tar").arg("-xf").arg(&archive).current_dir(&sources))?;
+    let mut build = cargo(Options::default(), "build");
+    build.args(["--locked", "-p", "ringkv", "--target-dir=target", "--target", &target]);
+    build.env("RUSTFLAGS", "-C target-feature=+crt-static").env("CARGO_PROFILE_DEV_DEBUG", "0");
+    output_of(build.env("CARGO_INCREMENTAL", "0").current_dir(&sources))?;
+    let program = &sources.join(format!("target/{target}/debug/ringkv"));
+    Image { program, file: "ringkv", user: USER }.pack(&[FIRST_IMAGE], &archive)?;
+    Ok(archive)
+}
+
 fn use_cluster(command: &mut Command, directory: &Path) {
     command
         .env("KUBECONFIG", directory.join("kubeconfig"))
@@ -115,9 +145,23 @@ fn tests(
     words: &[String],
     environment: impl FnOnce(&mut Command),
 ) -> anyhow::Result<()> {
+    let applications = root().join("target/applications");
+    std::fs::create_dir_all(&applications)?;
+    let script = root().join("testing/e2e/kubernetes/applications/build.sh");
+    report.call("applications", || {
+        output_of(Command::new("sh").arg(script).current_dir(applications)).map(drop)
+    })?;
+    let (long, words): (Vec<_>, Vec<_>) = words.iter().partition(|word| *word == LONG);
     let mut command = release::tests(options, &["--test", "kubernetes"]);
-    command.args(["--", "--nocapture", THREADS]);
+    command.args(["--", "--nocapture", if long.is_empty() { THREADS } else { "--test-threads=1" }]);
     command.args(words).env(REQUIRED, "1");
+    if !long.is_empty() {
+        command.env("RINGKV_LONG", "1");
+    }
+    if !long.is_empty() && !is_given() {
+        command.env("RINGKV_FIRST_IMAGE", FIRST_IMAGE);
+        command.env("RINGKV_FIRST_CHART", first_release().join("charts/ringkv"));
+    }
     if let Ok(xtask) = env::current_exe() {
         command.env("XTASK", xtask);
     }

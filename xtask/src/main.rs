@@ -35,7 +35,7 @@ const TASKS: &[Task] = &[
     ("tidy", "rules of this repository that no compiler checks", |_| tidy::run()),
     ("simulate", "the real programs in a simulated world, for many seeds", simulation::run),
     ("model", "the exhaustive search of the protocol; --large for a campaign, names", model::run),
-    ("e2e", "the end-to-end tests on Kubernetes; words of their names", e2e::run),
+    ("e2e", "the end-to-end tests on Kubernetes; words of their names, --long", e2e::run),
     ("foreign", "what others wrote for Redis, against ringkv; --help", foreign::run),
     ("fuzz", "the targets of testing/fuzz, those that are named or all; --help", fuzz::run),
     ("peers", "ringkv beside programs that do the like; --help", compare::alternatives::run),

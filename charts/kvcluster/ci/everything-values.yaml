@@ -5,6 +5,8 @@ labels:
 annotations:
   example.com/note: first
 replicas: 3
+copies: 3
+replaceAfterSeconds: 300
 virtualNodes: 64
 placement: Classic
 hashTags: true

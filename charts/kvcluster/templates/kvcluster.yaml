@@ -17,6 +17,12 @@ spec:
   {{- if and (not .Values.autoscaling.enabled) .Values.replicas }}
   replicas: {{ int .Values.replicas }}
   {{- end }}
+  {{- with .Values.copies }}
+  copies: {{ int . }}
+  {{- end }}
+  {{- with .Values.replaceAfterSeconds }}
+  replaceAfterSeconds: {{ int . }}
+  {{- end }}
   {{- with .Values.virtualNodes }}
   virtualNodes: {{ int . }}
   {{- end }}

@@ -20,6 +20,9 @@ spec:
     - jsonPath: .status.ready
       name: Ready
       type: string
+    - jsonPath: .status.copies
+      name: Copies
+      type: string
     - jsonPath: .status.conditions[?(@.type=="Available")].status
       name: Available
       type: string
@@ -78,6 +81,16 @@ spec:
                         password; leave it out to have a password generated
                       rule: self.matches('^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$')
                 type: object
+              copies:
+                default: 1
+                description: |-
+                  On how many pods the data of each server is: 1 or 3. With 3 the cluster outlives the loss of
+                  a machine or a volume, and needs three times the space. It can change at any time.
+                format: int32
+                type: integer
+                x-kubernetes-validations:
+                - message: "copies is 1 or 3: of two, neither could go on without the other"
+                  rule: self in [1, 3]
               durability:
                 default: Always
                 description: When a write is answered.
@@ -816,6 +829,14 @@ spec:
                     minimum: 1.0
                     type: integer
                 type: object
+              replaceAfterSeconds:
+                default: 600
+                description: |-
+                  With three copies: for so long a pod may be away before its copies are made anew elsewhere.
+                  A pod that cannot get to its volume then gets a new one.
+                format: int32
+                minimum: 10.0
+                type: integer
               replicas:
                 default: 3
                 description: >-
@@ -1548,7 +1569,7 @@ spec:
                 nullable: true
                 type: string
               conditions:
-                description: Available, Progressing, Degraded, Rebalancing.
+                description: Available, Progressing, Degraded, Rebalancing; with three copies also Spread.
                 items:
                   description: >-
                     Condition contains details for one aspect of the current state of this API
@@ -1598,6 +1619,12 @@ spec:
                 x-kubernetes-list-map-keys:
                 - type
                 x-kubernetes-list-type: map
+              copies:
+                description: >-
+                  The fewest complete copies that any server has, of those that are asked for,
+                  such as `2/3`.
+                nullable: true
+                type: string
               observedGeneration:
                 description: The generation of the specification that this status is about.
                 format: int64
@@ -1682,12 +1709,21 @@ spec:
                 items:
                   description: One server.
                   properties:
+                    copies:
+                      additionalProperties:
+                        type: string
+                      description: "With several copies: how each one stands, by its pod."
+                      type: object
                     error:
                       description: What is wrong with it.
                       nullable: true
                       type: string
                     incarnation:
                       description: Its volume's incarnation.
+                      nullable: true
+                      type: string
+                    leader:
+                      description: "With several copies: the pod whose copy answers for it, or did so last."
                       nullable: true
                       type: string
                     name:
@@ -1730,6 +1766,12 @@ spec:
           rule: "!has(self.spec.auth) || !has(self.spec.auth.existingSecret) || !(self.spec.auth.existingSecret in [self.metadata.name + '-auth', self.metadata.name + '-internal'])"
         - message: "storage.size cannot shrink below status.volumeSize, what the volumes have: keep that, or create another KvCluster and copy the data"
           rule: "!isQuantity(self.spec.storage.size) || !isQuantity(oldSelf.spec.storage.size) || quantity(self.spec.storage.size).compareTo(quantity(oldSelf.spec.storage.size)) >= 0 || (has(self.status) && has(self.status.volumeSize) && isQuantity(self.status.volumeSize) && quantity(self.spec.storage.size).compareTo(quantity(self.status.volumeSize)) >= 0)"
+        - message: "three copies need three servers: keep replicas at 3 or more, or set copies to 1"
+          rule: self.spec.copies != 3 || self.spec.replicas >= 3
+        - message: "with three copies a volume holds the data and the reserves of three servers: set storage.size to 1Gi or more"
+          rule: >-
+            self.spec.copies != 3 || !isQuantity(self.spec.storage.size) ||
+            quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0
     served: true
     storage: true
     subresources:

@@ -20,6 +20,10 @@ collection, so delete is granted only where the operator itself decides that som
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch, delete]
+# With three copies they are evicted instead, within their disruption budget.
+- apiGroups: [""]
+  resources: [pods/eviction]
+  verbs: [create]
 # patch: volumes grow, and go with the cluster if they shall. delete: the volume of a server that left the ring.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]

@@ -22,6 +22,7 @@ spec:
 {{- $labels := printf "namespace=%q, service=\"%s-metrics\"" .Release.Namespace (include "ringkv.name" .) }}
 {{- $of := printf "{%s}" $labels }}
 {{- $failed := printf "{%s, outcome=\"failed\"}" $labels }}
+{{- $cluster := "KvCluster {{ $labels.kvcluster }}" }}
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -65,4 +66,42 @@ spec:
             summary: The ringkv operator in {{ .Release.Namespace }} cannot do something
             description: >-
               "kubectl get kvc --all-namespaces --output wide" shows which cluster is degraded, and why.
+    - name: ringkv-copies
+      rules:
+        - alert: RingkvServerWithoutLeader
+          expr: ringkv_operator_copies_complete{{ $of }} == 0
+          for: 2m
+          labels:
+            severity: critical
+          annotations:
+            summary: Some keys of {{ $cluster }} have no server
+            description: >-
+              Two of three copies are away. The condition Available says which, and what to do.
+        - alert: RingkvCopiesMissing
+          expr: ringkv_operator_copies_complete{{ $of }} < ringkv_operator_copies_wanted{{ $of }}
+          for: 30m
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ $cluster }} lacks a copy
+            description: >-
+              One more failure would stop some keys. The conditions say what healing waits for.
+        - alert: RingkvCopiesShareAMachine
+          expr: ringkv_operator_pods_sharing_a_machine{{ $of }} > 0
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: {{ $cluster }} would not outlive one of its machines
+            description: >-
+              The condition Spread names the pods.
+        - alert: RingkvLeadersChangeOften
+          expr: increase(ringkv_operator_leader_changes_total{{ $of }}[10m]) > 5
+          for: 1h
+          labels:
+            severity: warning
+          annotations:
+            summary: The leaders of {{ $cluster }} keep changing
+            description: >-
+              Disks or network may stall. The logs of the server pods say why each leader changed.
 {{- end }}

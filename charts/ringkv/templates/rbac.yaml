@@ -65,6 +65,10 @@ metadata:
     {{- include "ringkv.labels" . | nindent 4 }}
 rules:
   {{- include "ringkv.rules" . | nindent 2 }}
+  # Copies are kept apart by zone, and pods go back to machines that are free again.
+  - apiGroups: [""]
+    resources: [nodes]
+    verbs: [list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding

@@ -29,9 +29,6 @@ pub(super) struct ClusterFile {
     pub(super) copies: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
-    /// See [`super::power_cut`].
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) unsynced_since: Option<String>,
     /// The servers that shall be in the ring, as of the last accepted change. The ring document
     /// follows it as soon as the servers can.
     pub(super) wanted: Vec<String>,

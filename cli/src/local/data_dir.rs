@@ -215,6 +215,17 @@ mod tests {
     }
 
     #[test]
+    fn behind_a_link_only_the_store_is_deleted() {
+        let [root, disk] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
+        let (data, copy) = (DataDir::open(root.path()).expect("free"), Copy::new("kv-1", "kv-1"));
+        std::os::unix::fs::symlink(disk.path(), data.copy(&copy)).expect("linked");
+        let inside = ["store", "photos"].map(|name| disk.path().join(name));
+        inside.iter().try_for_each(fs::create_dir).expect("made");
+        data.delete(&copy).expect("gone");
+        assert_eq!(inside.map(|path| path.exists()), [false, true]);
+    }
+
+    #[test]
     fn a_cluster_is_not_begun_anew_where_its_file_is_damaged_or_gone() {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(&directory.path().join("deep/down")).expect("made");

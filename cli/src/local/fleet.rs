@@ -193,14 +193,6 @@ impl Fleet {
     pub(super) async fn stop(&self) {
         let running = std::mem::take(&mut self.state().running);
         stop_all(running, STOP_GRACE).await;
-        let mut state = self.state();
-        if state.cluster.unsynced_since.take().is_some() {
-            rustix::fs::sync();
-            if let Err(error) = self.data.store(&state.cluster) {
-                // Then the next start takes care that is not needed.
-                tracing::warn!(error = format!("{error:#}"), "the end is not noted");
-            }
-        }
     }
 
     fn delete(&self, name: &str) -> anyhow::Result<()> {
@@ -241,10 +233,11 @@ impl Fleet {
     }
 
     fn tell_address(&self, server: &str, ports: Ports) {
-        self.addresses.send_if_modified(|addresses| {
+        let is_new = self.addresses.send_if_modified(|addresses| {
             let new = addresses_of(self.meeting.reached_at, ports);
             addresses.insert(server.to_owned(), new.clone()) != Some(new)
         });
+        self.rosters.send_if_modified(|()| is_new);
     }
 
     fn arguments(&self, cluster: &ClusterFile, copy: &Copy, ports: Ports) -> Vec<OsString> {

@@ -5,7 +5,9 @@
 //! is what it needs of a disk, when the leader may answer reads, and how a lost copy is replaced
 //! (docs/adr/0016-leases-and-identity-of-copies.md).
 
+mod amnesia;
 mod followers;
+mod id;
 mod lease;
 mod members;
 mod message;
@@ -17,7 +19,9 @@ mod timing;
 #[cfg(test)]
 mod tests;
 
+pub use amnesia::{Amnesia, LastEntry};
 pub use followers::Follower;
+pub use id::{CopyId, copy_id};
 pub use message::{
     MessageError, decode as decode_message, decode_members, encode as encode_message,
     encode_members,
@@ -27,6 +31,6 @@ pub use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, Message
 pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
-pub use server_copy::{CopyId, Forgotten, Log, Proposed, ServerCopy, StartError, Write, Writing};
+pub use server_copy::{Forgotten, Log, Proposed, ServerCopy, StartError, Write, Writing};
 pub use succession::{Fitness, Resignation, Trouble, is_spare, resignation, successor};
 pub use timing::TICK;

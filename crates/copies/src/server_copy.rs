@@ -10,10 +10,10 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, Storage};
 
 use crate::followers::{Follower, Followers};
 use crate::lease::Lease;
-use crate::members;
 use crate::timing::{
     CAMPAIGN_TICKS, CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_HASTE, TICK,
 };
+use crate::{CopyId, members};
 
 /// Bytes of entries in a message, at least one entry.
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
@@ -21,10 +21,6 @@ const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 /// Messages with entries that another copy has not answered.
 const MAX_UNANSWERED: usize = 32;
-
-/// Names a copy within its group. It belongs to one disk for ever: a copy that lost its memory is
-/// another one.
-pub type CopyId = u64;
 
 /// The disk of a copy: tables, which hold what entries up to some index have changed, the log from
 /// there on, and for whom the copy has voted. As [`Storage`] it gives the members of the group as
@@ -212,6 +208,16 @@ impl<L: Log> ServerCopy<L> {
     /// Whether this copy leads, as far as it knows.
     pub fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
+    }
+
+    /// Another copy can be reached again. What it has missed does not wait for the next heartbeat.
+    pub fn reached(&mut self) {
+        self.node.ping();
+    }
+
+    /// Whether it has all that was committed before the present leader's term.
+    pub fn has_caught_up(&self) -> bool {
+        self.leader().is_some() && self.node.raft.commit_to_current_term()
     }
 
     /// Takes note of the time. To be called at least once a [`TICK`].

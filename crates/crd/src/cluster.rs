@@ -31,8 +31,11 @@ use crate::{rules, schemas};
     validation = rules::NAME_OF_A_PART,
     validation = rules::SECRET_OF_OURS,
     validation = rules::SIZE_GROWS,
+    validation = rules::COPIES_NEED_SERVERS,
+    validation = rules::COPIES_NEED_SPACE,
     printcolumn(name = "Servers", type_ = "integer", json_path = ".spec.replicas"),
     printcolumn(name = "Ready", type_ = "string", json_path = ".status.ready"),
+    printcolumn(name = "Copies", type_ = "string", json_path = ".status.copies"),
     printcolumn(
         name = "Available",
         type_ = "string",
@@ -67,6 +70,16 @@ pub struct KvClusterSpec {
     #[serde(default = "defaults::replicas")]
     #[schemars(range(min = 1, max = 256))]
     pub replicas: i32,
+    /// On how many pods the data of each server is: 1 or 3. With 3 the cluster outlives the loss of
+    /// a machine or a volume, and needs three times the space. It can change at any time.
+    #[serde(default = "defaults::copies")]
+    #[x_kube(validation = rules::COPIES)]
+    pub copies: i32,
+    /// With three copies: for so long a pod may be away before its copies are made anew elsewhere.
+    /// A pod that cannot get to its volume then gets a new one.
+    #[serde(default = "defaults::replace_after_seconds")]
+    #[schemars(range(min = 10))]
+    pub replace_after_seconds: i32,
     /// Tokens of each server on the ring. Cannot change once the cluster exists.
     #[serde(default = "defaults::virtual_nodes")]
     #[schemars(range(min = 1, max = 1000))]
@@ -235,6 +248,14 @@ impl Default for Rebalance {
 mod defaults {
     pub(super) const fn replicas() -> i32 {
         3
+    }
+
+    pub(super) const fn copies() -> i32 {
+        1
+    }
+
+    pub(super) const fn replace_after_seconds() -> i32 {
+        600
     }
 
     pub(super) const fn virtual_nodes() -> i32 {

@@ -9,6 +9,9 @@ pub const NODE_RESP_PORT: u16 = 6400;
 pub const NODE_HTTP_PORT: u16 = 6401;
 /// Where a node takes handoff streams.
 pub const NODE_PEER_PORT: u16 = 6402;
+/// Where the copies of server 0 serve RESP and HTTP, take handoff streams, and hear each other.
+/// Those of another server add its number.
+pub const COPY_PORTS: [u16; 4] = [7000, 7300, 7600, 7900];
 /// Where a router serves Redis clients.
 pub const ROUTER_RESP_PORT: u16 = 6379;
 /// Where a router serves HTTP clients.
@@ -58,6 +61,12 @@ impl Names<'_> {
     #[must_use]
     pub fn nodes(self) -> String {
         format!("{}-nodes", self.0)
+    }
+
+    /// Selects the EndpointSlices of that Service.
+    #[must_use]
+    pub fn slice_selector(self) -> String {
+        format!("kubernetes.io/service-name={}", self.nodes())
     }
 
     /// The Deployment of the routers, also the name of their disruption budget and network policy.

@@ -24,6 +24,19 @@ pub(crate) const SECRET_OF_OURS: Rule = (
      name, or leave existingSecret out to have a password generated into <name>-auth",
 );
 
+pub(crate) const COPIES: Rule =
+    ("self in [1, 3]", "copies is 1 or 3: of two, neither could go on without the other");
+pub(crate) const COPIES_NEED_SERVERS: Rule = (
+    "self.spec.copies != 3 || self.spec.replicas >= 3",
+    "three copies need three servers: keep replicas at 3 or more, or set copies to 1",
+);
+pub(crate) const COPIES_NEED_SPACE: Rule = (
+    "self.spec.copies != 3 || !isQuantity(self.spec.storage.size) || \
+     quantity(self.spec.storage.size).compareTo(quantity('1Gi')) >= 0",
+    "with three copies a volume holds the data and the reserves of three servers: set storage.size \
+     to 1Gi or more",
+);
+
 pub(crate) const VIRTUAL_NODES_STAY: Rule = (
     "self == oldSelf",
     "virtualNodes cannot change, it decides where every key lives: keep the old value, or create \

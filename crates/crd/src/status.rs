@@ -1,5 +1,7 @@
 //! Pure. What the operator tells about a cluster.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ring::{DocumentError, RingDocument};
 use schemars::JsonSchema;
@@ -26,6 +28,9 @@ pub struct KvClusterStatus {
     /// Serving servers of those that are asked for, such as `2/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
+    /// The fewest complete copies that any server has, of those that are asked for, such as `2/3`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub copies: Option<String>,
     /// What the cluster is doing, in a few words.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
@@ -46,7 +51,7 @@ pub struct KvClusterStatus {
     /// Each server, as last seen.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ServerState>,
-    /// Available, Progressing, Degraded, Rebalancing.
+    /// Available, Progressing, Degraded, Rebalancing; with three copies also Spread.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
@@ -103,6 +108,12 @@ pub struct ServerState {
     /// What is wrong with it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+    /// With several copies: the pod whose copy answers for it, or did so last.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub leader: Option<String>,
+    /// With several copies: how each one stands, by its pod.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub copies: BTreeMap<String, String>,
 }
 
 /// The types of conditions.
@@ -116,6 +127,8 @@ pub enum ConditionType {
     Degraded,
     /// Data moves between servers.
     Rebalancing,
+    /// No server has two copies on one machine or in one zone.
+    Spread,
 }
 
 impl ConditionType {
@@ -127,11 +140,12 @@ impl ConditionType {
             Self::Progressing => "Progressing",
             Self::Degraded => "Degraded",
             Self::Rebalancing => "Rebalancing",
+            Self::Spread => "Spread",
         }
     }
 }
 
-/// The reasons of conditions; docs/kubernetes.md says what each one means.
+/// The reasons of conditions; docs/bad-day.md says what each one means.
 pub mod condition_reasons {
     /// Available: every server serves what it owns.
     pub const ALL_ARCS_SERVED: &str = "AllArcsServed";
@@ -165,6 +179,16 @@ pub mod condition_reasons {
     pub const INVALID_SPEC: &str = "InvalidSpec";
     /// Degraded: the API server refused something; the message says what.
     pub const RECONCILE_FAILED: &str = "ReconcileFailed";
+    /// Progressing: copies are made, moved or deleted.
+    pub const COPYING: &str = "Copying";
+    /// Degraded: a copy is missing or not well, and the others serve.
+    pub const COPIES_MISSING: &str = "CopiesMissing";
+    /// Spread: the copies of each server are apart.
+    pub const APART: &str = "Apart";
+    /// Spread is false: the loss of one machine would stop a server.
+    pub const SHARED_MACHINE: &str = "SharedMachine";
+    /// Spread is false: the loss of one zone would stop a server.
+    pub const SHARED_ZONE: &str = "SharedZone";
     /// Rebalancing: data moves.
     pub const MOVING: &str = "Moving";
     /// Rebalancing is false.

@@ -11,8 +11,8 @@ use serde::de::DeserializeOwned;
 use crate::Secret;
 use crate::http::{HttpClient, HttpError};
 use crate::types::{
-    Accepted, CopyState, Count, CountRequest, Counted, Membership, NodeState, Problem, Request,
-    Roster, SAMPLED_RECORDS, TagAnswer, TagRequest,
+    Accepted, CopyState, Count, CountRequest, Counted, HostOrder, HostState, Membership, NodeState,
+    Problem, Request, Roster, SAMPLED_RECORDS, TagAnswer, TagRequest,
 };
 
 /// Records that a node is asked to count at a time: few enough to be counted well within any time
@@ -134,9 +134,22 @@ impl NodeClient {
         roster: &Roster,
         known: Option<u64>,
     ) -> Result<CopyState, ClientError> {
-        let query = known.map_or_else(String::new, |generation| format!("?after={generation}"));
+        let query = after(known);
         let body = encode(address, roster)?;
         self.ask(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
+    }
+
+    /// `GET /host`. While the generation is the known one, the answer takes about a second.
+    pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
+        let path = format!("admin/v1/host{}", after(known));
+        self.ask(address, Method::GET, &path, Bytes::new()).await
+    }
+
+    /// `POST /host`.
+    pub async fn order(&self, address: &str, order: &HostOrder) -> Result<(), ClientError> {
+        let body = encode(address, order)?;
+        let Accepted {} = self.ask(address, Method::POST, "admin/v1/host", body).await?;
+        Ok(())
     }
 
     /// `GET /membership` of a coordinator: the committed ring document, and where the servers are.
@@ -146,7 +159,7 @@ impl NodeClient {
         coordinator: &str,
         known: Option<u64>,
     ) -> Result<Membership, ClientError> {
-        let query = known.map_or_else(String::new, |generation| format!("?after={generation}"));
+        let query = after(known);
         self.ask(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
     }
 
@@ -163,6 +176,10 @@ impl NodeClient {
         let answer = answer.map_err(unreachable)?;
         decode(address, answer.status(), answer.body())
     }
+}
+
+fn after(known: Option<u64>) -> String {
+    known.map_or_else(String::new, |generation| format!("?after={generation}"))
 }
 
 fn encode<R: Serialize>(address: &str, request: &R) -> Result<Bytes, ClientError> {

@@ -3,6 +3,8 @@
 
 mod client;
 mod connector;
+mod host_watch;
+mod hosts;
 mod http;
 mod origin;
 pub mod router_protocol;
@@ -11,6 +13,8 @@ mod server;
 mod types;
 
 pub use client::{ClientError, NodeClient};
+pub use host_watch::HostWatch;
+pub use hosts::{Host, Hosts};
 pub use http::{HttpClient, HttpError, MAX_ANSWER_BYTES};
 pub use origin::check_origin;
 pub use router_protocol::{Claim, NodeView};

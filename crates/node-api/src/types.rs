@@ -4,6 +4,7 @@
 //! the volume that it is for.
 
 mod copy;
+mod host;
 mod tag_migration;
 
 use std::collections::BTreeMap;
@@ -15,6 +16,7 @@ use handoff::{
     ClusterId, Decisions, Epoch, Handoff, HandoffId, Head, Incarnation, Server, Side, SourceState,
     TargetState, Terms,
 };
+pub use host::{CopyPorts, CopyWish, HostOrder, HostState, HostTask, HostedCopy};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use tag_migration::{TagAnswer, TagRequest, TagStep, TaggedRecord};

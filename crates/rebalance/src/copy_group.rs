@@ -17,11 +17,34 @@ use crate::status::{Copies, LastCopy};
 /// copy there is complete.
 const RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
+/// Copies are on so many hosts in a row at most. Else the only host of a zone would get them all.
+const MAX_REACH: usize = 6;
+
+/// What fails together with a host, as far as that is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Site {
+    /// The name of its machine.
+    pub machine: Option<String>,
+    /// The name of that machine's zone.
+    pub zone: Option<String>,
+}
+
+impl Site {
+    /// Whether both are known to share their machine, and their zone.
+    #[must_use]
+    pub fn shares(&self, other: &Self) -> (bool, bool) {
+        let is_same = |own: &Option<String>, other| own.is_some() && own == other;
+        (is_same(&self.machine, &other.machine), is_same(&self.zone, &other.zone))
+    }
+}
+
 /// What holds for all servers.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPolicy<'a> {
     /// The hosts that stay, in order. Each is called as the server whose own host it is.
     pub hosts: &'a [String],
+    /// Of hosts, by name.
+    pub sites: &'a BTreeMap<String, Site>,
     /// Of each server.
     pub copies: usize,
     /// For so long a copy may be missing before another host gets one.
@@ -75,7 +98,28 @@ impl CopyGroup {
 
     /// [`CopyStep::Add`] is done.
     pub fn added(&mut self, host: &str) {
-        self.copies.insert(host.to_owned(), Known::default());
+        self.copies.entry(host.to_owned()).or_default();
+    }
+
+    /// This host is back, and may have a copy again.
+    pub fn welcome(&mut self, host: &str) {
+        self.avoided.remove(host);
+        if let Some(known) = self.copies.get_mut(host) {
+            known.missing_since = None;
+        }
+    }
+
+    /// A copy goes by a roster of this version and with these wanted, which an earlier planner may
+    /// have made. The next one outranks it.
+    pub fn outrank(&mut self, version: u64, wanted: &[String]) {
+        if version > self.version || version == self.version && wanted != self.wanted {
+            self.version = version.saturating_add(1);
+        }
+    }
+
+    /// The hosts that have a copy.
+    pub fn hosts(&self) -> impl Iterator<Item = &String> {
+        self.copies.keys()
     }
 
     /// [`CopyStep::Remove`] is done.
@@ -95,12 +139,18 @@ impl CopyGroup {
         self.leading().map(|(host, _)| host.as_str())
     }
 
+    /// How many copies vote, by that one; none while that changes.
+    #[must_use]
+    pub fn n_voters(&self) -> usize {
+        self.leading().map_or(0, |(_, said)| said.voters.len())
+    }
+
     /// Decides where copies shall be at this time of a monotonic clock, and what to do next.
     pub fn plan(&mut self, policy: CopyPolicy<'_>, now: Duration) -> Option<CopyStep> {
         self.note_missing(policy.replace_after, now);
         let wanted = self.placement(policy);
         if wanted != self.wanted {
-            (self.wanted, self.version) = (wanted, self.version + 1);
+            (self.wanted, self.version) = (wanted, self.version.saturating_add(1));
         }
         // Without one only a person goes on: empty directories may be disks that are not mounted.
         self.leading()?;
@@ -177,8 +227,9 @@ impl CopyGroup {
         Some(LastCopy { host: host.clone(), has_data, leaderless_since_ms })
     }
 
-    /// The server's own host and the next ones: few fixed groups lose data far less often than
-    /// random ones. The copies of a server that leaves stay where they are.
+    /// The server's own host and the next ones, on other machines and in other zones first: few
+    /// fixed groups lose data far less often than random ones. The copies of a server that leaves
+    /// stay where they are.
     fn placement(&self, policy: CopyPolicy<'_>) -> Vec<String> {
         if policy.copies == 1 {
             return vec![self.server.clone()];
@@ -192,7 +243,17 @@ impl CopyGroup {
             hosts.sort_by_key(|host| **host != self.server);
         }
         hosts.sort_by_key(|host| self.avoided.contains_key(*host));
-        hosts.into_iter().take(policy.copies).cloned().collect()
+        hosts.truncate(if policy.hosts.contains(&self.server) { MAX_REACH } else { policy.copies });
+        let mut chosen: Vec<String> = Vec::new();
+        for _ in 0..policy.copies {
+            let shares = |a, b| Some(policy.sites.get(a)?.shares(policy.sites.get(b)?));
+            let nearness = |host| chosen.iter().filter_map(|other| shares(host, other)).max();
+            let cost = |host| (self.avoided.contains_key(host), nearness(host).unwrap_or_default());
+            let left = hosts.iter().copied().filter(|host| !chosen.contains(host));
+            let next = left.min_by_key(|host| cost(*host)).cloned();
+            chosen.extend(next);
+        }
+        chosen
     }
 
     /// Without a leader no copy is complete, and none is to blame.

@@ -32,7 +32,7 @@ pub use action::{Action, Handoff, Plan, Waiting};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
-pub use copy_group::{CopyGroup, CopyPolicy, CopyStep};
+pub use copy_group::{CopyGroup, CopyPolicy, CopyStep, Site};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{

@@ -10,6 +10,8 @@ mod near;
 mod simulated;
 #[cfg(not(feature = "simulation"))]
 mod system;
+#[cfg(not(feature = "simulation"))]
+mod unix;
 
 pub use accept::{Acceptor, BoundedListener, Refusals, close};
 #[cfg(feature = "simulation")]

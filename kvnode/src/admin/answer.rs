@@ -18,10 +18,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A refusal on its way out.
 #[derive(Debug)]
-pub(super) struct Refused(pub(super) Problem);
+pub(crate) struct Refused(pub(crate) Problem);
 
 impl Refused {
-    pub(super) fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
+    pub(crate) fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
         Self(Problem { status, title: title.to_owned(), detail: detail.into() })
     }
 }
@@ -49,7 +49,7 @@ impl IntoResponse for Refused {
 
 /// The body of a request, as JSON that says that it is JSON: so a web page that a user has open
 /// cannot make its browser send one here.
-pub(super) struct Body<T>(pub(super) T);
+pub(crate) struct Body<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
     type Rejection = Refused;

@@ -3,26 +3,22 @@
 use std::io;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use node_api::{CopyState, Roster, Secret};
+use node_api::{CopyState, Peers, Roster, Secret};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
-use serde::Deserialize;
 use shell::net::{Listening, TcpListener};
 use tokio::sync::watch;
-use tokio::time::timeout;
 
 use super::answer::{Body, Refused};
+use super::long_poll::Known;
 use super::{for_those_who_know, metrics_text};
 
-/// How long an answer may wait for news.
-const WAIT: Duration = Duration::from_secs(1);
 /// A host has one copy of a server at most.
 const MAX_COPIES: usize = ring::MAX_MEMBERS;
 
@@ -40,16 +36,42 @@ impl CopyApi {
         Self { state, roster: watch::Sender::new(roster), metrics }
     }
 
+    /// The paths that all copies have.
+    pub(crate) fn routes(&self) -> Router {
+        Router::new().route("/admin/v1/copy", post(exchange)).with_state(self.clone())
+    }
+
+    /// Tells handoffs what each roster says of other servers.
+    pub(crate) fn relay_peers(&self, to: watch::Sender<Peers>) -> impl Future<Output = ()> + use<> {
+        let mut rosters = self.roster.subscribe();
+        rosters.mark_changed();
+        async move {
+            while rosters.changed().await.is_ok() {
+                let roster = rosters.borrow_and_update().clone();
+                to.send_modify(|peers| {
+                    peers.addresses.extend(roster.peers);
+                    peers.max_bytes_per_second = roster.max_bytes_per_second;
+                });
+            }
+        }
+    }
+
     /// Goes by this roster, unless it was late.
     fn take(&self, roster: Roster) -> Result<(), Refused> {
-        if roster.addresses.len().max(roster.wanted.len()) > MAX_COPIES {
-            return Err(Refused::new(400, "too many copies", format!("name at most {MAX_COPIES}")));
-        }
+        limit_copies(roster.addresses.len().max(roster.wanted.len()))?;
         self.roster.send_if_modified(|known| {
             roster.version >= known.version && std::mem::replace(known, roster) != *known
         });
         Ok(())
     }
+}
+
+/// Refuses more than a server can have.
+pub(crate) fn limit_copies(n_copies: usize) -> Result<(), Refused> {
+    if n_copies > MAX_COPIES {
+        return Err(Refused::new(400, "too many copies", format!("name at most {MAX_COPIES}")));
+    }
+    Ok(())
 }
 
 /// What is counted of a copy.
@@ -98,7 +120,7 @@ pub(crate) async fn serve_follower(
         let text = metrics_text(&registry);
         async { text }
     };
-    let routes = for_those_who_know(token, routes(api))
+    let routes = for_those_who_know(token, api.routes())
         .route("/healthz", get(async || "ok\n"))
         .route("/metrics", get(metrics))
         .fallback(async || (StatusCode::SERVICE_UNAVAILABLE, "this copy does not lead\n"));
@@ -111,17 +133,6 @@ pub(crate) async fn serve_follower(
     Ok(())
 }
 
-/// The paths that all copies have.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>(api: CopyApi) -> Router<S> {
-    Router::new().route("/admin/v1/copy", post(exchange)).with_state(api)
-}
-
-#[derive(Deserialize)]
-struct Known {
-    /// The generation that the asker has.
-    after: Option<u64>,
-}
-
 /// Answers when there are news, or after a while.
 async fn exchange(
     State(api): State<CopyApi>,
@@ -129,11 +140,7 @@ async fn exchange(
     Body(roster): Body<Roster>,
 ) -> Result<Json<CopyState>, Refused> {
     api.take(roster)?;
-    let mut state = api.state.subscribe();
-    let news = state.wait_for(|state| Some(state.generation) != known.after);
-    // Without any the asker gets what it has: a sign of life.
-    let _ = timeout(WAIT, news).await.is_ok();
-    Ok(Json(api.state.borrow().clone()))
+    Ok(Json(known.news(&api.state, |state| state.generation).await))
 }
 
 #[cfg(test)]

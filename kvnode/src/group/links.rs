@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use copies::{CopyId, Message, MessageType};
 use node_api::{Access, Secret};
+use parking_lot::Mutex;
 use shell::blocking::{self, Interrupted};
 use shell::net::{BoundedListener, TcpListener, connect};
-use tokio::sync::{mpsc, watch};
-use tokio::time::{sleep, timeout};
+use tokio::sync::{Notify, mpsc, watch};
+use tokio::time::timeout;
 
 use super::wire::{Frame, Malformed, Report};
 use crate::config::{Config, CopiesConfig};
@@ -57,6 +58,10 @@ pub(super) struct Links {
     pub(super) files: CopyFiles,
     /// Each one goes to all who have connected.
     pub(super) report: watch::Sender<Report>,
+    /// Why the last files that were offered have been refused.
+    pub(super) no_room: Mutex<Option<String>>,
+    /// Told when another copy has connected: it may be one that was away.
+    greeted: Notify,
     events: mpsc::UnboundedSender<Event>,
 }
 
@@ -93,6 +98,8 @@ impl Links {
             access,
             files: disk.files(),
             report: watch::Sender::default(),
+            no_room: Mutex::default(),
+            greeted: Notify::new(),
             events,
         }
     }
@@ -134,7 +141,7 @@ impl Links {
                 // A copy that is away for a moment is nothing to tell.
                 Err(_) => {}
             }
-            sleep(pause).await;
+            let _ = timeout(pause, self.greeted.notified()).await;
             pause = (pause * 2).min(BACKOFF.1);
         }
     }
@@ -162,6 +169,7 @@ impl Links {
         }
         link.send(Frame::Welcome(self.id).encode());
         link.expect_records();
+        self.greeted.notify_waiters();
         let mut report = self.report.subscribe();
         report.mark_changed();
         loop {
@@ -184,7 +192,9 @@ impl Links {
 
     async fn take_files(&self, link: &mut Link, n_bytes: u64) -> Result<(), Broken> {
         let files = self.files.clone();
-        let mut staging = blocking::run(move || files.stage(n_bytes)).await??;
+        let staging = blocking::run(move || files.stage(n_bytes)).await?;
+        *self.no_room.lock() = staging.as_ref().err().map(ToString::to_string);
+        let mut staging = staging?;
         let message = loop {
             link.send(Frame::Taken.encode());
             match next(link, MAX_FILL_SILENCE).await? {

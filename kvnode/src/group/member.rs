@@ -10,8 +10,8 @@ use std::sync::mpsc::SyncSender;
 use std::time::Duration;
 
 use copies::{
-    Entry, Log as _, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
-    Trouble, is_spare, resignation, successor,
+    CopyId, Entry, Log as _, Message, MessageType, Proposals, Resignation, ServerCopy, StartError,
+    TICK, Trouble, is_spare, resignation, successor,
 };
 use shell::clock::since_boot;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -36,6 +36,8 @@ const MAX_READ_TICKS: u32 = 20;
 /// How long the server may take to answer its last commands, and another copy to take over.
 const MAX_DRAIN: Duration = Duration::from_secs(10);
 const MAX_HAND_OVER: Duration = Duration::from_secs(1);
+const AFTER_POWER_CUT: &str = "its machine has lost power; it waits for a leader, or for all other \
+                               copies to compare their logs";
 
 /// What the threads of a process tell each other of its end.
 #[derive(Clone, Default)]
@@ -52,7 +54,7 @@ enum Role {
     Following,
     Acting { term: u64 },
     Draining { term: u64, why: Resignation, until: Duration },
-    HandingOver { empties: bool, until: Duration },
+    HandingOver { next: CopyId, why: Resignation, empties: bool, until: Duration },
     Ended,
 }
 
@@ -72,6 +74,8 @@ pub(super) struct Member {
     ending: Ending,
     n_ticks: u64,
     reads_hang: bool,
+    /// Since a power cut, until it has caught up with a leader.
+    may_have_forgotten: bool,
 }
 
 impl Member {
@@ -85,6 +89,12 @@ impl Member {
     ) -> Result<Self, StartError> {
         let (proposer, proposals) = unbounded_channel();
         let engine = Arc::new(disk.engine(proposer));
+        let may_have_forgotten = disk.may_have_forgotten()?;
+        if may_have_forgotten {
+            tracing::warn!("{AFTER_POWER_CUT}");
+        } else {
+            disk.vouch()?;
+        }
         let (copy, committed) = ServerCopy::start(disk.id(), disk, since_boot())?;
         let mut member = Self {
             copy,
@@ -101,6 +111,7 @@ impl Member {
             ending,
             n_ticks: 0,
             reads_hang: false,
+            may_have_forgotten,
         };
         member.apply(&committed)?;
         // Nobody may take it for a copy without data.
@@ -138,7 +149,8 @@ impl Member {
             self.write().await?;
             self.advance()?;
         }
-        if self.ending.stop.is_cancelled() { self.copy.log().sync() } else { Ok(()) }
+        let ends_whole = self.ending.stop.is_cancelled() && !self.may_have_forgotten;
+        if ends_whole { self.copy.log().close() } else { Ok(()) }
     }
 
     fn take(&mut self, event: Event) -> io::Result<()> {
@@ -151,7 +163,10 @@ impl Member {
                     self.receive(message)?;
                 }
             }
-            Event::Met(host, copy, frames) => self.peers.meet(host, copy, frames),
+            Event::Met(host, copy, frames) => {
+                self.peers.meet(host, copy, frames);
+                self.copy.reached();
+            }
             Event::Reported(host, report) => self.hear(&host, report),
             Event::Left(host) => self.peers.lose(&host),
             Event::Filling(copy, percent) => drop(self.status.filling.insert(copy, percent)),
@@ -161,10 +176,14 @@ impl Member {
                 // Its tables may be ahead of an audit that it has still to apply.
                 self.copy.log().digest = None;
             }
-            Event::Stop if self.role == Role::Following => {
-                self.hand_over(Resignation::Trouble(Trouble::Stopping));
+            Event::Stop => {
+                // Else its successor might hand the leadership straight back.
+                self.links.report.send_modify(|it| it.trouble = Some(Trouble::Stopping));
+                match self.role {
+                    Role::Following => self.hand_over(Resignation::Trouble(Trouble::Stopping)),
+                    _ => self.lead(),
+                }
             }
-            Event::Stop => self.lead(),
             Event::Drained => {
                 if let Role::Draining { why, .. } = self.role {
                     self.hand_over(why);
@@ -174,7 +193,15 @@ impl Member {
         Ok(())
     }
 
+    fn allows(&self, message: &Message) -> bool {
+        !self.may_have_forgotten
+            || self.peers.logs(self.copy.id(), self.copy.members()).allows(message)
+    }
+
     fn receive(&mut self, message: Message) -> io::Result<()> {
+        if !self.allows(&message) {
+            return Ok(());
+        }
         if message.msg_type == MessageType::MsgTimeoutNow {
             self.status.called_in = Some(message.term);
         }
@@ -200,6 +227,10 @@ impl Member {
     fn tick(&mut self) -> io::Result<()> {
         self.n_ticks += 1;
         self.reads_hang = self.engine.reads.look() >= MAX_READ_TICKS;
+        if self.may_have_forgotten && self.copy.has_caught_up() {
+            self.copy.log().vouch()?;
+            self.may_have_forgotten = false;
+        }
         if self.n_ticks.is_multiple_of(REPORT_TICKS) {
             self.look_after_disk()?;
         }
@@ -218,7 +249,9 @@ impl Member {
         let disk = self.copy.log();
         disk.let_go(&lagging.collect::<Vec<_>>()).map_err(io::Error::other)?;
         let (free_bytes, trouble) = disk.maintain().map_err(io::Error::other)?;
-        self.links.report.send_replace(Report { trouble, free_bytes, digest: disk.digest });
+        let trouble = self.ending.stop.is_cancelled().then_some(Trouble::Stopping).or(trouble);
+        let (digest, last) = (disk.digest, disk.last_entry());
+        self.links.report.send_replace(Report { trouble, free_bytes, digest, last });
         let voters = followers.iter().filter(|it| it.votes);
         let free = voters.filter_map(|it| Some(self.peers.get(it.id)?.report?.free_bytes));
         *self.engine.free_elsewhere.lock() = free.collect();
@@ -276,13 +309,16 @@ impl Member {
         self.engine.lease.renew(None, None);
         self.copy.hand_over(next);
         let empties = why == Resignation::Trouble(Trouble::Unreadable) && is_spare(&others);
-        self.role = Role::HandingOver { empties, until: now + MAX_HAND_OVER };
+        self.role = Role::HandingOver { next, why, empties, until: now + MAX_HAND_OVER };
     }
 
     /// Renews the lease, and goes on to the next role where that is due.
     fn advance(&mut self) -> io::Result<()> {
         let (now, leads) = (since_boot(), self.copy.leads());
-        let has_successor = !leads && self.copy.leader().is_some();
+        // Until then the successor may need its vote, and its answers: among four voters, of which
+        // this one is about to be removed, a single other may be away.
+        let has_successor =
+            || !leads && self.copy.has_caught_up() && self.copy.voters().len() % 2 == 1;
         match self.role {
             Role::Following if self.copy.confirmed_at().is_some() => {
                 self.role = Role::Acting { term: self.copy.term() };
@@ -302,11 +338,13 @@ impl Member {
                 self.role = Role::Ended;
             }
             Role::Draining { why, until, .. } if now >= until => self.hand_over(why),
-            Role::HandingOver { empties: true, .. } if has_successor => {
+            Role::HandingOver { next, why, .. } if leads && self.peers.get(next).is_none() => {
+                self.hand_over(why);
+            }
+            Role::HandingOver { empties: true, .. } if has_successor() => {
                 self.begin_empty(&Trouble::Unreadable.to_string())?;
             }
-            // Until then the successor may need its vote.
-            Role::HandingOver { until, .. } if has_successor || now >= until => {
+            Role::HandingOver { until, .. } if has_successor() || now >= until => {
                 self.role = Role::Ended;
             }
             _ => {}
@@ -339,9 +377,13 @@ impl Member {
                 return self.copy.log().write(&writing.write);
             }
             self.send(messages);
-            if !writing.write.entries.is_empty() && self.copy.leads() {
-                // The other copies get them now, and write at the same time.
-                yield_now().await;
+            if !writing.write.entries.is_empty() {
+                // The log reaches it, so it needs no files.
+                *self.links.no_room.lock() = None;
+                if self.copy.leads() {
+                    // The other copies get them now, and write at the same time.
+                    yield_now().await;
+                }
             }
             let (messages, committed) = self.copy.end_write(writing, since_boot())?;
             self.send(messages);
@@ -367,7 +409,7 @@ impl Member {
     }
 
     fn send(&self, messages: Vec<Message>) {
-        for message in messages {
+        for message in messages.into_iter().filter(|message| self.allows(message)) {
             match (self.peers.get(message.to), message.msg_type) {
                 (Some(met), MessageType::MsgSnapshot) => {
                     let (links, engine, api) =
@@ -388,7 +430,10 @@ impl Member {
 
     fn publish(&mut self) {
         let acts = matches!(self.role, Role::Acting { .. } | Role::Draining { .. });
-        let (trouble, now) = (self.trouble(), since_boot());
+        let trouble = self.trouble().map(|trouble| trouble.to_string());
+        let trouble = trouble.or_else(|| self.links.no_room.lock().clone());
+        let waits = self.may_have_forgotten.then(|| AFTER_POWER_CUT.to_owned());
+        let (trouble, now) = (trouble.or(waits), since_boot());
         self.status.publish(&self.api, &mut self.copy, &self.peers, acts, trouble, now);
     }
 }

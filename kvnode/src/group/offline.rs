@@ -45,29 +45,3 @@ pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunE
 fn discard(path: PathBuf, group: u64) -> Result<Option<PathBuf>, OpenError> {
     store::discard_copy(&path, group).map_err(|source| OpenError::Io { path, source })
 }
-
-/// The term and index of the last entry of the copy of this seat; `None` where it is not there.
-///
-/// # Errors
-/// It cannot be opened.
-pub fn last_entry(config: &Config, seat: Seat) -> Result<Option<(u64, u64)>, RunError> {
-    let (_lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
-    if holds(&dir)? != Holds::Copy(seat) {
-        return Ok(None);
-    }
-    Ok(Some(CopyDisk::open(&dir, config.store, &ends_process(&dir))?.last_entry()))
-}
-
-/// Reads all tables of a copy, and compares them with their checksums.
-///
-/// # Errors
-/// It cannot be opened, or a table is damaged.
-pub fn verify_copy(config: &Config) -> Result<(), RunError> {
-    let (_lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
-    let files = CopyDisk::open(&dir, config.store, &ends_process(&dir))?.files();
-    let read = files.checkpoint().and_then(|mut all| {
-        while files.read(&mut all)?.is_some() {}
-        Ok(())
-    });
-    read.map_err(|error| RunError::Refused(error.into()))
-}

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use copies::{CopyId, Fitness, Follower, Trouble};
+use copies::{Amnesia, ConfState, CopyId, Fitness, Follower, Trouble};
 use node_api::Roster;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::AbortOnDropHandle;
@@ -86,6 +86,14 @@ impl Peers {
             false => Some(self.by_host.get(host)?.met.as_ref()?.id),
         };
         self.roster.wanted.iter().map(id).collect()
+    }
+
+    /// What is known of the logs of the others, in a group of these members.
+    pub(super) fn logs(&self, own: CopyId, members: ConfState) -> Amnesia {
+        let voters = members.voters.into_iter().chain(members.voters_outgoing);
+        let met = self.by_host.values().filter_map(|peer| peer.met.as_ref());
+        let logs = met.filter_map(|it| Some((it.id, it.report?.last))).collect();
+        Amnesia { voters: voters.filter(|id| *id != own).collect(), logs }
     }
 
     /// That of the copy on a host. Before any are named as wanted all are, and none is preferred.

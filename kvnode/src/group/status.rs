@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use copies::{CopyId, Follower, ServerCopy, Trouble};
+use copies::{CopyId, Follower, ServerCopy};
 use node_api::{CopyState, Standing};
 use shell::clock::{Clock as _, SystemClock};
 
@@ -33,7 +33,7 @@ impl Status {
         copy: &mut ServerCopy<CopyDisk>,
         peers: &Peers,
         acts: bool,
-        trouble: Option<Trouble>,
+        trouble: Option<String>,
         now: Duration,
     ) {
         self.note_leader(api, copy, peers);
@@ -57,7 +57,7 @@ impl Status {
                 leaderless_since_ms: self.leaderless_since_ms,
                 has_data: !copy.log().is_empty(),
                 voters: copy.voters(),
-                trouble: trouble.map(|trouble| trouble.to_string()),
+                trouble,
                 followers: followers.iter().filter_map(standing).collect(),
             };
             let is_new = state != *known;

@@ -6,7 +6,7 @@
 //! offered, and come in pieces: length of the path (1), that, a CRC-32 of the bytes (4), and these.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use copies::{CopyId, Message, Trouble};
+use copies::{CopyId, LastEntry, Message, Trouble};
 use node_api::Secret;
 use serde::{Deserialize, Serialize};
 
@@ -33,6 +33,8 @@ pub(super) struct Report {
     pub(super) free_bytes: u64,
     /// Of its last audit.
     pub(super) digest: Option<Digest>,
+    #[serde(default)]
+    pub(super) last: LastEntry,
 }
 
 /// See the module.
@@ -158,7 +160,12 @@ mod tests {
             Frame::Said(message),
             Frame::Offer(7),
             Frame::Piece(Piece { path: "1/v3".into(), bytes: "list".into() }),
-            Frame::Report(Report { trouble: Some(Trouble::DiskFull), free_bytes: 3, digest }),
+            Frame::Report(Report {
+                trouble: Some(Trouble::DiskFull),
+                free_bytes: 3,
+                digest,
+                last: (1, 2),
+            }),
             Frame::Welcome(u64::MAX),
             Frame::Refused("why".to_owned()),
             Frame::Taken,

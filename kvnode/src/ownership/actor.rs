@@ -99,6 +99,12 @@ impl Actor {
             self.start_driver(id);
         }
         self.tell_dead();
+        // An elected copy has all that its server ever recorded, and the source of the ring
+        // document may be away (docs/adr/0019-hosts-on-kubernetes.md).
+        let is_elected = self.env.store.lease().is_some();
+        if is_elected && self.decisions.ring().is_some_and(|it| self.decisions.admit(it).is_ok()) {
+            self.admission = Admission::Admitted;
+        }
         self.publish().await;
     }
 

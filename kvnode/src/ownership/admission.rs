@@ -1,4 +1,4 @@
-//! Shell. The node's own live reads of the committed ring document: until it is admitted, and
+//! Shell. The node's own live reads of the committed ring document: until one admits it, and
 //! whenever the coordinator says that there is a new one.
 
 use std::sync::Arc;
@@ -28,13 +28,15 @@ pub(crate) async fn run(
             read = source.read() => read,
             () = drain.signaled() => return,
         };
+        // An elected copy is admitted before its first read.
+        let is_read = read.is_ok();
         ownership.tell(Message::RingRead(read)).await;
-        let is_admitted = *admission.borrow_and_update() == Admission::Admitted;
+        let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;
         tokio::select! {
             () = again.notified() => pause = MIN_PAUSE,
             () = drain.signaled() => return,
-            () = tokio::time::sleep(pause), if !is_admitted => pause = longer(pause),
-            changed = admission.changed(), if is_admitted => if changed.is_err() { return },
+            () = tokio::time::sleep(pause), if !is_done => pause = longer(pause),
+            changed = admission.changed(), if is_done => if changed.is_err() { return },
         }
     }
 }
@@ -46,6 +48,20 @@ fn longer(pause: Duration) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ownership::RingSource;
+
+    #[tokio::test]
+    async fn a_node_that_is_admitted_reads_until_it_has_the_document() {
+        let (ownership, mut mailbox) = Ownership::new();
+        mailbox.admission.send_replace(Admission::Admitted);
+        let nowhere = Arc::new(RingReader::new(RingSource::Coordinator("no address".into())));
+        let (_drain, token) = shell::drain::channel();
+        tokio::spawn(run(ownership, nowhere, Arc::default(), token));
+        for _ in 0..2 {
+            let told = tokio::time::timeout(10 * MAX_PAUSE, mailbox.messages.recv()).await;
+            assert!(matches!(told, Ok(Some(Message::RingRead(Err(_))))));
+        }
+    }
 
     #[test]
     fn pauses_between_reads_are_bounded() {

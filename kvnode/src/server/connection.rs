@@ -103,7 +103,7 @@ impl Connection {
         loop {
             if !self.is_draining && self.thread.drain.is_draining() {
                 self.begin_drain();
-                last_read = Instant::now() + self.thread.config.connections_drain_wait() / 2;
+                last_read = Instant::now() + self.thread.config.last_commands_wait();
             }
             let turn = self.run_commands().await;
             self.write_ready().await?;
@@ -165,10 +165,21 @@ impl Connection {
     fn begin_drain(&mut self) {
         self.is_draining = true;
         if self.held.take_if(|held| ends_with_drain(&held.hold)).is_some() {
-            self.answer(&Reply::Error(STOPPING.into()), 0);
+            self.turn_away();
         }
         if self.session.is_router {
             self.output.push(0, 0, |out| out.extend_from_slice(LEAVING));
+        }
+    }
+
+    /// Of a command that cannot wait any more. A router hears that nothing from there on was taken,
+    /// and sends it to whoever serves next.
+    fn turn_away(&mut self) {
+        if self.session.is_router {
+            self.is_closing = true;
+            self.forget_input();
+        } else {
+            self.answer(&Reply::Error(STOPPING.into()), 0);
         }
     }
 
@@ -320,9 +331,7 @@ impl Connection {
                 // Nothing behind QUIT is read, so what the decoder keeps of it does not matter.
                 self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
             }
-            Verdict::Hold(hold) if self.is_draining && ends_with_drain(&hold) => {
-                self.answer(&Reply::Error(STOPPING.into()), 0);
-            }
+            Verdict::Hold(hold) if self.is_draining && ends_with_drain(&hold) => self.turn_away(),
             Verdict::Hold(hold) => {
                 let deadline = deadline.unwrap_or_else(|| {
                     self.thread.metrics.held.inc();

@@ -10,6 +10,7 @@ mod disk;
 mod engine;
 mod entries;
 mod files;
+mod power_cut;
 mod read_watch;
 mod remembered;
 

@@ -51,11 +51,11 @@ pub enum OpenError {
 }
 
 impl OpenError {
-    pub(super) fn from_io(path: impl Into<PathBuf>, source: io::Error) -> Self {
+    pub(crate) fn from_io(path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { path: path.into(), source }
     }
 
-    pub(super) fn damaged(path: impl Into<PathBuf>, detail: impl Into<String>) -> Self {
+    pub(crate) fn damaged(path: impl Into<PathBuf>, detail: impl Into<String>) -> Self {
         Self::Corrupt { path: path.into(), detail: detail.into() }
     }
 }

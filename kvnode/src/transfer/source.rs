@@ -8,12 +8,12 @@ mod session;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, bail};
 use handoff::{HandoffId, Moved, SourceEffect, SourceEvent, SourceFacts, SourceState, Terms};
-use node_api::{Count, SAMPLED_RECORDS};
+use node_api::{Count, Peers, SAMPLED_RECORDS};
 use parking_lot::Mutex;
 use shell::net::connect;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Context;
@@ -208,12 +208,8 @@ impl Driver {
     async fn connect(&self) -> anyhow::Result<Link> {
         let peer = &self.terms.peer.name;
         let address = self.address().with_context(|| format!("no address of {peer} is known"))?;
-        let cause = match timeout(CONNECT_TIMEOUT, connect(&address)).await {
-            Ok(Ok(stream)) => return Ok(Link::new(stream)),
-            Ok(Err(error)) => error.to_string(),
-            Err(_) => "no answer".to_owned(),
-        };
-        bail!("{peer} at {address} is not reachable: {cause}")
+        let reached = reach(self.context.peers.clone(), peer, &address).await;
+        reached.map_err(|cause| anyhow!("{peer} at {address} is not reachable: {cause}"))
     }
 
     fn greeting(&self) -> ToTarget {
@@ -249,5 +245,45 @@ impl Driver {
                 Err(error) => tracing::warn!(%error, "cannot estimate what is to move"),
             }
         });
+    }
+}
+
+/// Connects while the peer is at this address. A dead machine refuses nothing, and the writers of
+/// a frozen range are not to wait for it once another copy leads.
+async fn reach(
+    mut peers: watch::Receiver<Peers>,
+    peer: &str,
+    address: &str,
+) -> anyhow::Result<Link> {
+    let has_moved = |peers: &Peers| peers.addresses.get(peer).is_some_and(|now| now != address);
+    tokio::select! {
+        biased;
+        true = async { peers.wait_for(has_moved).await.is_ok() } => {
+            bail!("it is at another address now")
+        }
+        connected = timeout(CONNECT_TIMEOUT, connect(address)) => {
+            Ok(Link::new(connected.map_err(|_| anyhow!("no answer"))??))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::task::{Poll, Waker};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn an_address_that_the_target_has_left_is_not_waited_for() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let (peers, known) = watch::channel(Peers::default());
+        let mut reaching = std::pin::pin!(reach(known, "b", &address));
+        let mut poll =
+            || reaching.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop()));
+        assert!(poll().is_pending());
+        peers.send_modify(|peers| drop(peers.addresses.insert("b".into(), "elsewhere".into())));
+        let Poll::Ready(Err(error)) = poll() else { panic!("it still waits") };
+        assert_eq!(error.to_string(), "it is at another address now");
     }
 }

@@ -9,20 +9,24 @@ use serde_json::{Value, json};
 use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
-/// A server reads the ring document.
-pub(super) fn of_nodes(cluster: &ValidCluster) -> [Manifest; 3] {
-    access(cluster, Component::Node, &json!([own_resource(cluster, &["get"])]))
+/// A server reads the ring document. A host of copies follows where the others are.
+pub(super) fn of_nodes(cluster: &ValidCluster, has_copies: bool) -> [Manifest; 3] {
+    let rules = [own_resource(cluster, &["get"])].into_iter().chain(has_copies.then(slices));
+    access(cluster, Component::Node, &rules.collect())
 }
 
 /// A router follows the ring document and where the servers are.
 pub(super) fn of_routers(cluster: &ValidCluster) -> [Manifest; 3] {
-    let slices = json!({
+    let rules = json!([own_resource(cluster, &["get", "list", "watch"]), slices()]);
+    access(cluster, Component::Router, &rules)
+}
+
+fn slices() -> Value {
+    json!({
         "apiGroups": ["discovery.k8s.io"],
         "resources": ["endpointslices"],
         "verbs": ["list", "watch"],
-    });
-    let rules = json!([own_resource(cluster, &["get", "list", "watch"]), slices]);
-    access(cluster, Component::Router, &rules)
+    })
 }
 
 fn own_resource(cluster: &ValidCluster, verbs: &[&str]) -> Value {

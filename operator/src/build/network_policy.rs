@@ -2,7 +2,8 @@
 //! come from the machine itself, which network plugins let through.
 
 use crd::names::{
-    Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT, ROUTER_RESP_PORT,
+    COPY_PORTS, Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT,
+    ROUTER_RESP_PORT,
 };
 use k8s_openapi::api::networking::v1::NetworkPolicy;
 use serde_json::{Value, json};
@@ -11,8 +12,12 @@ use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
 /// Data from routers and servers of this cluster; administration and handoffs from its servers and
-/// the operator alone.
-pub(super) fn of_nodes(cluster: &ValidCluster, operator_namespace: &str) -> Manifest {
+/// the operator alone. With copies, routers also ask the pods who leads.
+pub(super) fn of_nodes(
+    cluster: &ValidCluster,
+    operator_namespace: &str,
+    has_copies: bool,
+) -> Manifest {
     let nodes = json!({ "podSelector": selector(cluster, Component::Node) });
     let routers = json!({ "podSelector": selector(cluster, Component::Router) });
     // The chart labels its pods so.
@@ -21,11 +26,22 @@ pub(super) fn of_nodes(cluster: &ValidCluster, operator_namespace: &str) -> Mani
         "namespaceSelector": { "matchLabels": namespace },
         "podSelector": { "matchLabels": { "app.kubernetes.io/name": "ringkv-operator" } },
     });
-    let rules = json!([
-        { "from": [nodes, routers], "ports": ports(&[NODE_RESP_PORT]) },
-        { "from": [nodes, operator], "ports": ports(&[NODE_HTTP_PORT, NODE_PEER_PORT]) },
-    ]);
-    policy(cluster, Component::Node, &rules)
+    let mut rules = vec![
+        json!({ "from": [nodes, routers], "ports": ports(&[NODE_RESP_PORT]) }),
+        json!({ "from": [nodes, operator], "ports": ports(&[NODE_HTTP_PORT, NODE_PEER_PORT]) }),
+    ];
+    if has_copies {
+        let [resp, http, peer, copy] = COPY_PORTS.map(|first| {
+            let last = usize::from(first) + ring::MAX_MEMBERS - 1;
+            json!({ "port": first, "endPort": last, "protocol": "TCP" })
+        });
+        rules.extend([
+            json!({ "from": [routers], "ports": [resp, ports(&[NODE_HTTP_PORT])[0]] }),
+            json!({ "from": [operator], "ports": [http] }),
+            json!({ "from": [nodes], "ports": [peer, copy] }),
+        ]);
+    }
+    policy(cluster, Component::Node, &rules.into())
 }
 
 /// Anybody: what a client may do is decided by its password, and by policies of the namespace.

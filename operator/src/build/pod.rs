@@ -10,6 +10,7 @@ use serde_json::{Map, Value, json};
 
 use super::secrets::{PASSWORD, TOKEN};
 use super::{labels, selector};
+use crate::facts::ZONE;
 use crate::validate::ValidCluster;
 
 /// Ports by name, in pods and Services.
@@ -22,7 +23,6 @@ const USER: i64 = 65532;
 /// In-flight commands are finished, and a server flushes.
 const GRACE_SECONDS: i64 = 60;
 const HOSTNAME: &str = "kubernetes.io/hostname";
-const ZONE: &str = "topology.kubernetes.io/zone";
 const SECRETS_DIRECTORY: &str = "/etc/ringkv";
 
 /// A secret in a pod: its volume, its Secret, and the one key of it, which is also the name of the

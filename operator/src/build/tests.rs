@@ -7,11 +7,13 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt;
+use node_api::Standing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::*;
 use crate::facts::{PodFacts, SetFacts};
+use crate::tests::{Case, with_copies};
 use crate::validate::tests::valid;
 
 fn build_with(spec: &Value, facts: &Facts) -> Vec<Manifest> {
@@ -187,4 +189,34 @@ fn every_object_is_known_to_kubernetes_labelled_and_owned() {
             assert_eq!(metadata["ownerReferences"][0]["controller"], true, "{metadata}");
         }
     }
+}
+
+#[test]
+fn with_copies_exactly_the_evictions_are_refused_that_cost_a_majority() {
+    let budget = |case: &Case| {
+        let all = objects(&case.cluster, &case.facts, 7, "ringkv-system");
+        let spec = &find(&all, "PodDisruptionBudget", "demo-nodes")["spec"];
+        json!([spec["minAvailable"], spec["selector"]["matchExpressions"][0]["values"]])
+    };
+    let mut case = with_copies(7);
+    for drained in ["m2", "m3", "m4"] {
+        case.machine(drained).is_cordoned = true;
+    }
+    assert_eq!(budget(&case), json!([6, null]), "any one");
+    case.copies_on("demo-0", Standing::Away);
+    assert_eq!(budget(&case), json!([5, ["demo-0", "demo-3"]]));
+    (case.machine("m3").is_cordoned, case.claim("demo-3").is_terminating) = (false, true);
+    assert_eq!(budget(&case), json!([5, ["demo-0", "demo-3"]]));
+    case.pod("demo-4").is_terminating = true;
+    assert_eq!(budget(&case), json!([5, ["demo-0"]]));
+}
+
+#[test]
+fn copies_open_ports_and_restart_no_pod() {
+    let three = build_with(&json!({ "copies": 3 }), &with_copies(3).facts);
+    for (kind, name) in [("StatefulSet", "demo"), ("Deployment", "demo-router")] {
+        assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
+    }
+    let rules = &find(&three, "NetworkPolicy", "demo-nodes")["spec"]["ingress"];
+    assert_eq!(rules[2]["ports"][0], json!({ "port": 7000, "endPort": 7255, "protocol": "TCP" }));
 }

@@ -66,3 +66,10 @@ fn a_change_of_the_ring_is_told_though_it_was_over_before_anybody_looked() {
         assert_eq!(told, expected, "{before:?} {after:?} {ended:?}");
     }
 }
+
+#[test]
+fn only_warnings_with_one_note_are_told_as_one() {
+    let action = |note| warning("CopiesMissing", "Heal", note).action;
+    assert_eq!(action("demo-1 is away"), action("demo-1 is away"));
+    assert_ne!(action("demo-1 is away"), action("demo-2 is away"));
+}

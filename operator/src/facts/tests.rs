@@ -110,6 +110,7 @@ fn a_claim_tells_what_became_of_it() {
     });
     let claim = ClaimFacts::of(&serde_json::from_value(claim).expect("a claim"));
     let expected = ClaimFacts {
+        machine: None,
         name: "data-demo-2".to_owned(),
         uid: "u".to_owned(),
         resource_version: "9".to_owned(),
@@ -143,4 +144,36 @@ fn addresses_of_both_kinds() {
         let pods = [("demo-0".to_owned(), pod)].into();
         assert_eq!(Facts { pods, ..Facts::default() }.addresses()["demo-0"].http, http);
     }
+}
+
+#[test]
+fn a_pod_is_stuck_only_where_another_volume_would_help() {
+    let unscheduled = |message: &str| {
+        let mut status = not_scheduled("Unschedulable");
+        status["conditions"][0]["message"] = json!(message);
+        status
+    };
+    let waiting = |reason| container(0, &json!({ "waiting": { "reason": reason } }), &json!({}));
+    for (status, is_stuck) in [
+        (unscheduled("2 node(s) didn't match PersistentVolume's node affinity"), true),
+        (unscheduled("2 node(s) had volume node affinity conflict"), true),
+        (unscheduled("3 Insufficient cpu"), false),
+        (waiting("ContainerCreating"), true),
+        (waiting("ImagePullBackOff"), false),
+        (waiting("CrashLoopBackOff"), false),
+    ] {
+        assert_eq!(pod(&status).is_stuck, is_stuck, "{status}");
+    }
+}
+
+#[test]
+fn a_pod_waits_for_the_machine_of_its_volume_as_long_as_that_lives() {
+    let mut case = crate::tests::with_copies(3);
+    case.claim("demo-1").machine = case.pod("demo-1").machine.take();
+    case.pod("demo-1").trouble = Some("1 node(s) were unschedulable".to_owned());
+    assert!(case.facts.waits_for_room("demo-1", None));
+    case.facts.machines.remove("m1");
+    assert!(!case.facts.waits_for_room("demo-1", None), "another one is cordoned");
+    case.facts.machines.clear();
+    assert!(case.facts.waits_for_room("demo-1", None), "nobody knows");
 }

@@ -1,9 +1,10 @@
-use rebalance::{Rebalance, Status};
+use node_api::Standing;
+use rebalance::{Lost, Rebalance, Status};
 use serde_json::json;
 
 use super::*;
 use crate::facts::Facts;
-use crate::tests::{Case, REVISION, at_rest, incarnation, server};
+use crate::tests::{Case, REVISION, at_rest, incarnation, server, with_copies};
 
 const OLD: &str = "demo-old";
 
@@ -278,4 +279,92 @@ fn volumes_grow_and_never_shrink() {
     case.check(2, 2, &["grow volume claim data-demo-0"]);
     case.claim("demo-0").is_bound = false;
     case.check(2, 2, &[]);
+}
+
+#[test]
+fn no_pod_is_rolled_or_removed_while_a_group_needs_it() {
+    let mut case = with_copies(4);
+    case.pod("demo-1").revision = OLD.to_owned();
+    case.check(4, 4, &["replace pod demo-1"]);
+    case.copies_on("demo-2", Standing::Behind);
+    case.check(4, 4, &[]);
+    (case.pod("demo-2").revision, case.pod("demo-2").is_ready) = (OLD.to_owned(), false);
+    case.check(4, 4, &["replace pod demo-2"]);
+    case.pod("demo-2").is_ready = true;
+    case.cluster.spec.replicas = 3;
+    case.retention().when_scaled = PvcRetention::Retain;
+    case.left("demo-3", ServerRole::Retired);
+    case.check(3, 4, &[]);
+    case.facts.copies.groups.values_mut().for_each(|it| _ = it.copies.hosts.remove("demo-3"));
+    case.check(3, 3, &[]);
+}
+
+#[test]
+fn the_pod_of_a_server_that_has_left_holds_up_no_update() {
+    let mut case = with_copies(3);
+    case.pod("demo-1").revision = OLD.to_owned();
+    let dead = PodFacts { is_terminating: true, ..PodFacts::default() };
+    case.facts.pods.insert(server(3), dead);
+    case.check(3, 3, &["replace pod demo-1"]);
+    case.pod("demo-2").is_terminating = true;
+    case.check(3, 3, &[]);
+}
+
+#[test]
+fn a_volume_is_given_up_only_where_all_servers_outlive_it() {
+    let mut case = with_copies(3);
+    case.copies_on("demo-1", Standing::Away);
+    case.check(3, 3, &[]);
+    case.facts.copies.overdue.insert(server(1));
+    case.check(3, 3, &["give up volume claim data-demo-1"]);
+    case.copies_on("demo-2", Standing::Behind);
+    case.check(3, 3, &[]);
+    case.copies_on("demo-2", Standing::Complete);
+    case.claim("demo-1").is_terminating = true;
+    case.check(3, 3, &["replace stranded pod demo-1"]);
+    case.facts.copies.overdue.clear();
+    case.check(3, 3, &["replace pod demo-1"]);
+    case.pod("demo-1").is_stuck = true;
+    case.facts.copies.answering.remove("demo-1");
+    case.machine("m1").taints.insert("node.kubernetes.io/unreachable".to_owned());
+    case.check(3, 3, &["replace stranded pod demo-1"]);
+    let lost = handoff::Server { name: server(1), incarnation: handoff::Incarnation(1) };
+    case.ring.lost.push(Lost { server: lost, share: 0.5, ranges: ring::RangeSet::default() });
+    case.check(3, 3, &[]);
+    case.ring.lost.clear();
+    // It has one copy.
+    case.facts.copies.groups.remove("demo-1");
+    case.check(3, 3, &[]);
+}
+
+#[test]
+fn each_crowded_pod_is_offered_a_free_machine_once() {
+    let mut case = with_copies(3);
+    case.pod("demo-0").machine = Some("m1".to_owned());
+    case.machine("m0").taints.insert("not-ready".to_owned());
+    case.check(3, 3, &[]);
+    case.machine("m0").taints.clear();
+    for number in [1, 0] {
+        case.check(3, 3, &[&format!("replace crowded pod demo-{number}")]);
+        case.facts.copies.moved.insert((server(number), "m0".to_owned()));
+    }
+    case.check(3, 3, &[]);
+}
+
+#[test]
+fn a_pod_that_did_not_go_to_a_free_zone_is_not_restarted_for_each_machine_there() {
+    let mut case = with_copies(3);
+    let add = |case: &mut Case, name: &str, zone: &str| {
+        let machine = case.facts.machines.entry(name.to_owned()).or_default();
+        machine.labels.insert(crate::facts::ZONE.to_owned(), zone.to_owned());
+    };
+    for (name, zone) in [("m0", "a"), ("m1", "a"), ("m2", "b"), ("m3", "b")] {
+        add(&mut case, name, zone);
+    }
+    case.check(3, 3, &[]);
+    add(&mut case, "m4", "c");
+    case.check(3, 3, &["replace crowded pod demo-1"]);
+    case.facts.copies.moved.extend([0, 1].map(|number| (server(number), "c".to_owned())));
+    add(&mut case, "m5", "c");
+    case.check(3, 3, &[]);
 }

@@ -4,7 +4,7 @@ use rebalance::{Lost, Status};
 use super::*;
 use crate::facts::PodFacts;
 use crate::obstacle::Obstacle;
-use crate::tests::{Case, at_rest, incarnation};
+use crate::tests::{Case, at_rest, incarnation, with_copies};
 
 fn at(second: i64) -> Time {
     Time(Timestamp::from_second(second).expect("a time"))
@@ -202,4 +202,35 @@ fn an_obstacle_leaves_what_is_not_known_as_it_was() {
         assert_eq!(found, changed);
         assert!(conditions.iter().all(|one| one.message == obstacle.to_string()));
     }
+}
+
+#[test]
+fn missing_and_crowded_copies_are_named() {
+    let mut case = with_copies(3);
+    let before = case.told(&KvClusterStatus::default(), 1);
+    assert_eq!((before.copies.as_deref(), before.phase.as_deref()), (Some("3/3"), Some("Running")));
+    case.copies_on("demo-1", node_api::Standing::Filling { percent: 42 });
+    case.pod("demo-1").machine = Some("m0".to_owned());
+    let told = case.told(&before, 2);
+    assert_eq!(told.copies.as_deref(), Some("2/3"));
+    for (of, reason, start) in [
+        (ConditionType::Available, "AllArcsServed", "every key"),
+        (ConditionType::Degraded, "CopiesMissing", "demo-0: the copy on demo-1 is filling 40 %; "),
+        (ConditionType::Spread, "SharedMachine", "demo-0, demo-1 share a machine"),
+    ] {
+        let found = told.condition(of).expect("it is told");
+        assert!(found.reason == reason && found.message.starts_with(start), "{found:?}");
+    }
+    let message = |case: &Case| {
+        case.told(&before, 3)
+            .condition(ConditionType::Degraded)
+            .expect("it is told")
+            .message
+            .clone()
+    };
+    case.copies_on("demo-1", node_api::Standing::Complete);
+    assert!(message(&case).starts_with("demo-0, demo-1 share a machine"), "{}", message(&case));
+    case.copies_on("demo-2", node_api::Standing::Away);
+    case.machine("m2").taints.insert("node.kubernetes.io/unreachable".to_owned());
+    assert!(message(&case).starts_with("demo-0: the copy on demo-2 is away with its machine m2"));
 }

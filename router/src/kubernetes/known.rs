@@ -1,14 +1,16 @@
 //! Pure. What the watches have shown so far, and the membership that follows.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crd::api::{ClusterName, committed_ring};
+use handoff::{ClusterId, Server};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::core::DynamicObject;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::Event;
-use node_api::Membership;
+use node_api::{Hosts, Membership, ServerAddresses};
 use ring::RingDocument;
 
 use super::servers::{Place, servers};
@@ -34,6 +36,11 @@ pub(super) struct Known {
     slices: Writer<EndpointSlice>,
     /// Whether a list of slices has been seen whole.
     has_slices: bool,
+    /// What the pods say, from when the cluster was seen to have several copies.
+    hosts: Option<Hosts>,
+    /// With their groups and terms. While no copy of a server leads, commands may as well wait for
+    /// the last.
+    leaders: BTreeMap<String, (Option<(u64, u64)>, ServerAddresses)>,
     published: Option<Membership>,
 }
 
@@ -45,6 +52,8 @@ impl Known {
             is_listed: false,
             slices: Writer::default(),
             has_slices: false,
+            hosts: None,
+            leaders: BTreeMap::new(),
             published: None,
         }
     }
@@ -99,6 +108,50 @@ impl Known {
         self.place_servers();
     }
 
+    /// The pods that are to be asked who leads.
+    pub(super) fn hosts(&mut self) -> Option<(ClusterId, BTreeMap<String, SocketAddr>)> {
+        if self.has_copies() {
+            self.hosts.get_or_insert_default();
+        }
+        let document = self.facts.document.as_ref().filter(|_| self.hosts.is_some())?;
+        let pods = self.facts.servers.iter();
+        let pods =
+            pods.filter_map(|(name, it)| Some((name.clone(), it.addresses.http.parse().ok()?)));
+        Some((document.cluster.parse().ok()?, pods.collect()))
+    }
+
+    /// Takes their news.
+    pub(super) fn take_hosts(&mut self, hosts: Hosts) {
+        self.hosts = Some(hosts);
+    }
+
+    /// Whether any server has several copies, or is to have them.
+    fn has_copies(&self) -> bool {
+        self.facts.object.as_ref().is_some_and(|object| {
+            let mut servers = object.data["status"]["servers"].as_array().into_iter().flatten();
+            object.data["spec"]["copies"].as_i64() > Some(1)
+                || servers.any(|server| server["copies"].is_object())
+        })
+    }
+
+    fn place_leaders(&mut self) {
+        let (Some(document), Some(hosts)) = (&self.facts.document, &self.hosts) else { return };
+        let listed = document.listed().filter_map(Server::of);
+        let listed: BTreeMap<_, _> = listed.map(|it| (it.name, it.incarnation)).collect();
+        let has_copies = self.has_copies();
+        self.leaders.retain(|server, _| has_copies && listed.contains_key(server));
+        let acting = hosts.leaders(|server, copy| listed.get(server) == Some(&copy.incarnation));
+        for (server, (host, copy)) in acting {
+            // Copies that a person has given up may come back, and one whose disk hangs goes on
+            // saying that it leads.
+            let known = self.leaders.get(server).and_then(|(reign, _)| *reign);
+            let reign = copy.reign();
+            if reign.is_none() || reign >= known {
+                self.leaders.insert(server.clone(), (reign.or(known), host.addresses(copy)));
+            }
+        }
+    }
+
     fn place_servers(&mut self) {
         if let Some(document) = &self.facts.document {
             let slices = self.slices.as_reader().state();
@@ -108,9 +161,12 @@ impl Known {
 
     /// The membership, if it is another than the last one.
     pub(super) fn membership(&mut self) -> Option<Membership> {
+        self.place_leaders();
         let document = self.facts.document.as_ref().filter(|_| self.has_slices)?;
         let places = self.facts.servers.iter();
-        let servers = places.map(|(name, place)| (name.clone(), place.addresses.clone())).collect();
+        let mut servers: BTreeMap<_, _> =
+            places.map(|(name, place)| (name.clone(), place.addresses.clone())).collect();
+        servers.extend(self.leaders.iter().map(|(name, (_, at))| (name.clone(), at.clone())));
         if let Some(last) = &self.published
             && last.document == **document
             && last.servers == servers

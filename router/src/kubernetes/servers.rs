@@ -1,17 +1,14 @@
 //! Pure. Where the servers are, from the endpoints of their Service.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
+use crd::api::{ServerPod, server_pods};
 use crd::names;
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+use k8s_openapi::api::discovery::v1::EndpointSlice;
 use node_api::ServerAddresses;
-use ring::{MAX_MEMBERS, RingDocument};
-
-/// The most servers that are looked at: members, and as many that come or go.
-const MAX_SERVERS: usize = 2 * MAX_MEMBERS;
+use ring::RingDocument;
 
 /// Where one server is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -21,9 +18,6 @@ pub(crate) struct Place {
     pub(crate) is_serving: bool,
 }
 
-/// Which of several endpoints of one name is meant, as while a pod moves: the greatest.
-type Rank = (bool, bool, bool, bool, Reverse<IpAddr>);
-
 /// The place of each server. A server of the ring that has no endpoint now stays where it was
 /// before: its ranges fail until it is back, and whoever else gets its address is not taken for it.
 pub(super) fn servers(
@@ -31,19 +25,8 @@ pub(super) fn servers(
     document: &RingDocument,
     before: &BTreeMap<String, Place>,
 ) -> BTreeMap<String, Place> {
-    let mut best: BTreeMap<&str, (Rank, Place)> = BTreeMap::new();
-    for endpoint in slices.iter().flat_map(|slice| &slice.endpoints) {
-        let Some((name, rank, place)) = read(endpoint) else { continue };
-        let is_known = best.contains_key(name);
-        if best.get(name).is_some_and(|(known, _)| *known >= rank) {
-            continue;
-        }
-        if is_known || best.len() < MAX_SERVERS {
-            best.insert(name, (rank, place));
-        }
-    }
-    let mut found: BTreeMap<String, Place> =
-        best.into_iter().map(|(name, (_, place))| (name.to_owned(), place)).collect();
+    let pods = server_pods(slices).into_iter();
+    let mut found: BTreeMap<String, Place> = pods.map(|(name, pod)| (name, place(pod))).collect();
     for member in document.listed() {
         if let (false, Some(place)) = (found.contains_key(&member.name), before.get(&member.name)) {
             found.insert(member.name.clone(), Place { is_serving: false, ..place.clone() });
@@ -52,26 +35,20 @@ pub(super) fn servers(
     found
 }
 
-fn read(endpoint: &Endpoint) -> Option<(&str, Rank, Place)> {
-    let name = endpoint.hostname.as_deref()?;
-    let address: IpAddr = endpoint.addresses.first()?.parse().ok()?;
-    let conditions = endpoint.conditions.clone().unwrap_or_default();
-    let is_ready = conditions.ready.unwrap_or(true);
-    let is_serving = conditions.serving.unwrap_or(is_ready);
-    let is_terminating = conditions.terminating.unwrap_or(false);
+fn place(ServerPod { address, is_serving }: ServerPod) -> Place {
     let at = |port| SocketAddr::new(address, port).to_string();
     let addresses = ServerAddresses {
         resp: at(names::NODE_RESP_PORT),
         http: at(names::NODE_HTTP_PORT),
         peer: at(names::NODE_PEER_PORT),
     };
-    let rank = (!is_terminating, is_serving, is_ready, address.is_ipv4(), Reverse(address));
-    Some((name, rank, Place { addresses, is_serving }))
+    Place { addresses, is_serving }
 }
 
 #[cfg(test)]
 mod tests {
-    use k8s_openapi::api::discovery::v1::EndpointConditions;
+    use crd::api::MAX_SERVER_PODS as MAX_SERVERS;
+    use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions};
 
     use super::*;
 

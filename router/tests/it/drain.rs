@@ -3,7 +3,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
 use crate::client::Client;
-use crate::world::{World, until};
+use crate::world::{World, hand_over, key_in, part, until};
 
 /// What waits for the router when it is told to stop, so that not all of it has been read.
 const WAITING: usize = 2_000;
@@ -80,6 +80,21 @@ fn a_router_that_stops_answers_what_could_not_be_sent() {
     assert_eq!(client.try_value(), None);
     stopping.join().expect("no panic");
     assert_eq!(node.executed(), ["SET a 1"]);
+}
+
+#[test]
+fn a_router_that_stops_still_follows_a_range_to_its_next_server() {
+    let world = World::start(2);
+    let (range, mut client) = (part(0, 2), world.client());
+    let (nodes, http) = (world.nodes.clone(), world.router.http_address);
+    nodes[0].freeze(range, true);
+    client.send_all([format!("SET {} 1", key_in(range))]);
+    world.until_metrics("commands_total 1");
+    let stopping = stop(world);
+    until("HTTP has ended", || std::net::TcpStream::connect(http).is_err());
+    hand_over(&nodes[0], &nodes[1], range, 2);
+    client.expect(["OK"]);
+    stopping.join().expect("no panic");
 }
 
 #[test]

@@ -41,4 +41,8 @@ pub(crate) enum Action {
     Disconnect { node: String },
     /// End that
     Connect { node: String },
+    /// Kill a node and cut its network; `control-plane` is the API server
+    PowerOff { machine: String },
+    /// Start it again
+    PowerOn { machine: String },
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 
 use crate::daemons;
-use crate::layout::{Layout, NAMESPACE_PREFIX};
+use crate::layout::{Layout, NAMESPACE_PREFIX, Node};
 use crate::records::{Mount, cgroup_hierarchies};
 use crate::wait::{self, Look};
 
@@ -37,11 +37,7 @@ pub(crate) fn remove(mounts: &[Mount]) -> anyhow::Result<()> {
     // runc makes one in a hierarchy of version 2 too, where both are mounted.
     let hierarchies = cgroup_hierarchies(mounts, &["cgroup", "cgroup2"]);
     let roots: Vec<PathBuf> = hierarchies.flat_map(nodes_in).collect();
-    wait::until("the end of the containers", EMPTY_WITHIN, None, || {
-        let pids: Vec<i32> = roots.iter().flat_map(|root| processes_in(root)).collect();
-        pids.iter().try_for_each(|pid| daemons::kill(*pid))?;
-        Ok(Look::is(pids.is_empty(), "some processes are left"))
-    })?;
+    kill_all(&roots)?;
     wait::until("the removal of cgroups", EMPTY_WITHIN, None, || {
         for directory in roots.iter().flat_map(|root| below(root)).rev() {
             if let Err(error) = fs::remove_dir(&directory)
@@ -51,6 +47,20 @@ pub(crate) fn remove(mounts: &[Mount]) -> anyhow::Result<()> {
             }
         }
         Ok(Look::Found(()))
+    })
+}
+
+/// Ends every process in the cgroups of one node.
+pub(crate) fn empty(node: Node, mounts: &[Mount]) -> anyhow::Result<()> {
+    let roots = cgroup_hierarchies(mounts, &["cgroup"]).map(|it| it.join(node.namespace()));
+    kill_all(&roots.collect::<Vec<_>>())
+}
+
+fn kill_all(roots: &[PathBuf]) -> anyhow::Result<()> {
+    wait::until("the end of the containers", EMPTY_WITHIN, None, || {
+        let pids: Vec<i32> = roots.iter().flat_map(|root| processes_in(root)).collect();
+        pids.iter().try_for_each(|pid| daemons::kill(*pid))?;
+        Ok(Look::is(pids.is_empty(), "some processes are left"))
     })
 }
 

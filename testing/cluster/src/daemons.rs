@@ -66,6 +66,14 @@ pub(crate) fn end(records: &[Record]) -> anyhow::Result<()> {
     })
 }
 
+/// Ends a program, and forgets that it was started.
+pub(crate) fn remove(layout: &Layout, program: &Program) -> anyhow::Result<()> {
+    let (own, others): (Vec<_>, Vec<_>) =
+        records(layout).into_iter().partition(|record| record.name == program.name);
+    end(&own)?;
+    Ok(fs::write(records_path(layout), others.iter().map(Record::line).collect::<String>())?)
+}
+
 /// Ends the shims of the containerd at the socket, which outlive it.
 pub(crate) fn end_shims(socket: &Path) -> anyhow::Result<()> {
     wait::until("the end of containerd's shims", END_WITHIN, None, || {

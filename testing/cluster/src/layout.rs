@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 /// The most nodes; their numbers are one digit of their addresses.
 pub(crate) const MAX_NODES: u8 = 9;
+/// The volumes of this class lie in memory: a disk that other tests hold up would cause failovers.
+pub(crate) const MEMORY_CLASS: &str = "memory";
 /// The bridge between the nodes and the host.
 pub(crate) const BRIDGE: &str = "ringkv0";
 /// The address of the host on the bridge, at which the API server listens.

@@ -15,6 +15,7 @@ mod install;
 mod layout;
 mod network;
 mod packages;
+mod power;
 mod programs;
 mod records;
 mod requirements;
@@ -61,6 +62,8 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
         }
         Action::Disconnect { node } => connect(&existing(&directory)?, &node, false),
         Action::Connect { node } => connect(&existing(&directory)?, &node, true),
+        Action::PowerOff { machine } => power::off(&existing(&directory)?, &machine),
+        Action::PowerOn { machine } => power::on(&existing(&directory)?, &machine),
     }
 }
 

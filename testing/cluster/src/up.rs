@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 
 use crate::command::run;
 use crate::install::Installed;
-use crate::layout::{API_SERVICE_ADDRESS, Layout};
+use crate::layout::{API_SERVICE_ADDRESS, Layout, MEMORY_CLASS};
 use crate::programs::{self, Program};
 use crate::wait::{self, Look};
 use crate::{certificates, cgroups, configs, daemons, host, network};
@@ -28,6 +28,8 @@ pub(crate) fn start(layout: &Layout, installed: &Installed, began: Instant) -> a
     write_configs(layout)?;
     say("certificates and configuration are written");
     host::remember(layout)?;
+    let memory = layout.path("volumes").join(MEMORY_CLASS).display().to_string();
+    run("mount", &["--mkdir", "-t", "tmpfs", "tmpfs", &memory])?;
     network::lay(layout)?;
     cgroups::make(layout, &host::mounts()?)?;
     say("the network is laid");
@@ -141,7 +143,8 @@ fn start_the_rest(layout: &Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn wait_for_api_server(layout: &Layout) -> anyhow::Result<()> {
+/// Waits until it is ready.
+pub(crate) fn wait_for_api_server(layout: &Layout) -> anyhow::Result<()> {
     let log = log_of(layout, &programs::api_server(layout));
     wait::until("the API server", API_SERVER_WITHIN, Some(&log), || {
         check_alive(layout)?;

@@ -5,14 +5,13 @@
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, ErrorKind};
 use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 
-use crate::layout::Layout;
+use crate::layout::{Layout, MEMORY_CLASS};
 use crate::up::{apply, kubectl};
 
 /// Also in `templates/storage-class.yaml`.
@@ -77,7 +76,8 @@ fn watch(
 /// Makes the volume of a claim, or grants what it asks for beyond what it has.
 fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
     let (metadata, spec, has) = (&claim["metadata"], &claim["spec"], &claim["status"]["capacity"]);
-    if spec["storageClassName"] != CLASS || metadata["deletionTimestamp"].is_string() {
+    let class = spec["storageClassName"].as_str().unwrap_or_default();
+    if ![CLASS, MEMORY_CLASS].contains(&class) || metadata["deletionTimestamp"].is_string() {
         return Ok(());
     }
     let wanted = &spec["resources"]["requests"]["storage"];
@@ -98,7 +98,7 @@ fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
         return Ok(());
     }
     let name = format!("pvc-{}", text(&metadata["uid"])?);
-    let directory = directory_of(layout, &name);
+    let directory = directory_of(layout, class, &name);
     fs::create_dir_all(&directory)?;
     // Pods need not run as root, and nobody changes the owner of such a directory for them.
     fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
@@ -118,7 +118,7 @@ fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
             },
             "hostPath": { "path": directory, "type": "Directory" },
             "persistentVolumeReclaimPolicy": "Delete",
-            "storageClassName": CLASS,
+            "storageClassName": class,
             "volumeMode": spec["volumeMode"],
         },
     });
@@ -138,7 +138,8 @@ fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
         return Ok(());
     }
     let name = text(&metadata["name"])?;
-    match fs::remove_dir_all(directory_of(layout, name)) {
+    match fs::remove_dir_all(directory_of(layout, text(&volume["spec"]["storageClassName"])?, name))
+    {
         Err(error) if error.kind() != ErrorKind::NotFound => return Err(error.into()),
         _ => {}
     }
@@ -146,8 +147,8 @@ fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
     kubectl(layout, &delete).map(drop)
 }
 
-fn directory_of(layout: &Layout, volume: &str) -> std::path::PathBuf {
-    layout.path("volumes").join(Path::new(volume))
+fn directory_of(layout: &Layout, class: &str, volume: &str) -> std::path::PathBuf {
+    layout.path("volumes").join(class).join(volume)
 }
 
 fn text(value: &Value) -> anyhow::Result<&str> {

@@ -1,6 +1,7 @@
 //! Shell. What the scenarios share: kubectl and helm as a user runs them, and a KvCluster under
 //! test.
 
+pub(crate) mod applications;
 pub(crate) mod cluster;
 mod diagnosis;
 mod forward;

@@ -4,6 +4,7 @@ mod autoscaler;
 mod bad_specs;
 mod chaos;
 mod charts;
+mod copies;
 mod cut_off;
 mod drain;
 mod envelope;

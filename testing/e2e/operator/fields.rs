@@ -20,8 +20,9 @@ pub(crate) enum Trial {
     Story(Story),
 }
 
-/// Fields that never change, or only in one direction, each with the test that shows it.
-const FIXED: [(&str, &str); 4] = [
+/// Fields that cannot be changed and changed back here, each with the test that shows it.
+const FIXED: [(&str, &str); 5] = [
+    ("copies", "pods find each other by endpoints: kubernetes/scenarios/copies"),
     ("virtualNodes", "the definition forbids it: crates/crd/tests/bad"),
     ("placement", "the definition forbids it: crates/crd/tests/bad"),
     ("storage.class", "the definition forbids it: crates/crd/tests/bad"),
@@ -45,6 +46,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     let null = || Value::Null;
     vec![
         ("replicas", json!(4), json!(3)),
+        ("replaceAfterSeconds", json!(60), json!(600)),
         ("hashTags", json!(true), json!(false)),
         ("durability", json!("EverySec"), json!("Always")),
         ("pvcRetentionPolicy.whenScaled", json!("Retain"), json!("Delete")),

@@ -108,7 +108,9 @@ impl Campaign {
         }
         .apart()
         .bytes_per_second(life.bytes_per_second);
-        options.more.push(format!("--reached-at={REACHED_AT}"));
+        // The proxy holds up all bytes while it looks whose a new connection is.
+        let needs_proxy = nemeses.iter().any(|it| !matches!(it, Nemesis::Stop));
+        options.more.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
         options.more.push(format!("--copies={}", self.options.copies));
         options.more.extend(self.options.no_leases.then(|| "--leases=false".to_owned()));
         let mut cluster = LocalCluster::prepare(options)?;

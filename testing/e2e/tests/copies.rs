@@ -7,7 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, start_filled, write_all};
 use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN, binary};
 use e2e::disk::{Disk, PoweredDisk};
@@ -16,7 +16,7 @@ use e2e::network::Party;
 use e2e::process::{Signal, copy_name, freeze, send};
 use e2e::status::{Copies, Status};
 use e2e::{http, inventory, scenario, wait};
-use serde_json::{Value, json};
+use serde_json::json;
 use stages::processes::output_of;
 
 const PLAN: Plan = Plan::registers(2_000, 100);
@@ -213,11 +213,7 @@ fn a_copy_of_another_cluster_is_refused_and_the_others_go_on() -> anyhow::Result
         fs::rename(&foreign, &own)?;
         cluster.launch()?;
         wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
-        wait::until("the refusal", SETTLED_WITHIN, async || {
-            let output = cluster.output();
-            output.contains("holds a copy of another cluster").then_some(()).ok_or(output)
-        })
-        .await?;
+        wait_for_output(&cluster, "holds a copy of another cluster").await?;
         fs::rename(&own, &foreign)?;
         cluster.wait_settled(3).await?;
         finish(&mut cluster, &mut history).await
@@ -262,19 +258,33 @@ fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
 fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(with_copies(3)).await?;
-        freeze(process(&cluster, "kv-0", "kv-2")?)?;
-        let mut history = History::new(0);
-        write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
-        cluster.kill_all().await?;
-        let path = cluster.data.join("cluster.json");
-        let mut file: serde_json::Map<String, Value> = serde_json::from_slice(&fs::read(&path)?)?;
-        file.remove("checksum").context("it is sealed")?;
-        let former = file.insert("unsynced_since".to_owned(), json!("another start"));
-        ensure!(former.is_some(), "{file:?}");
-        fs::write(&path, serde_json::to_vec(&file)?)?;
+        cluster.stop().await?;
+        let stores = ["kv-0/store", "kv-1/copies/kv-0/store", "kv-2/copies/kv-0/store"];
+        let [whole, cut @ ..] = stores.map(|store| cluster.data.join(store));
+        ensure!(!whole.join("UNSYNCED").exists(), "all is synced after an orderly end");
+        for store in &cut {
+            output_of(Command::new("cp").arg("-a").arg(store).arg(store.with_extension("synced")))?;
+        }
         cluster.launch()?;
         cluster.wait_ready().await?;
-        ensure!(cluster.output().contains("goes on from its longest log"), "{}", cluster.output());
+        let mut history = History::new(0);
+        write_all(PLAN, &mut cluster.client().await?, &mut history).await?;
+        cluster.wait_settled(3).await?;
+        cluster.kill_all().await?;
+        for store in &cut {
+            ensure!(store.join("UNSYNCED").exists());
+            fs::remove_dir_all(store.join("engine"))?;
+            fs::rename(store.with_extension("synced").join("engine"), store.join("engine"))?;
+            fs::write(store.join("UNSYNCED"), "another start")?;
+        }
+        // The two would be a majority while the third one cannot start.
+        let lock = fs::File::open(cluster.data.join("kv-0/LOCK"))?;
+        lock.lock()?;
+        cluster.launch()?;
+        wait_for_output(&cluster, "is in use by another process").await?;
+        wait_for_reason(&cluster, "kv-1 is not well: its machine has lost power").await?;
+        drop(lock);
+        cluster.wait_settled(3).await?;
         finish(&mut cluster, &mut history).await
     })
 }
@@ -342,6 +352,14 @@ async fn wait_for_other_leader(
 async fn wait_for_reason(cluster: &LocalCluster, text: &str) -> anyhow::Result<()> {
     let is_told = |status: &Status| status.reasons.iter().any(|reason| reason.contains(text));
     cluster.wait_status(text, SETTLED_WITHIN, is_told).await.map(drop)
+}
+
+async fn wait_for_output(cluster: &LocalCluster, text: &str) -> anyhow::Result<()> {
+    wait::until(text, SETTLED_WITHIN, async || {
+        let output = cluster.output();
+        output.contains(text).then_some(()).ok_or(output)
+    })
+    .await
 }
 
 /// More answers than clients could get while a server has none.

@@ -1,6 +1,7 @@
 //! Shell. What the fleet knows of servers with several copies. Each copy is told its roster all
 //! the time, and answers at once when something has changed.
 
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +20,8 @@ const PAUSE: Duration = Duration::from_millis(30);
 
 impl Fleet {
     pub(super) fn policy<'a>(&self, cluster: &'a ClusterFile) -> CopyPolicy<'a> {
-        let replace_after = self.replace_after;
-        CopyPolicy { hosts: &cluster.wanted, copies: cluster.copies.into(), replace_after }
+        let (replace_after, sites) = (self.replace_after, const { &BTreeMap::new() });
+        CopyPolicy { hosts: &cluster.wanted, sites, copies: cluster.copies.into(), replace_after }
     }
 
     /// Asks a copy how it stands, as long as it is one of several.
@@ -50,7 +51,9 @@ impl Fleet {
         let state = self.state();
         let copies = &state.cluster.group(&copy.server)?.copies;
         let address = |port| SocketAddr::new(self.meeting.reached_at, port).to_string();
+        let leaders = self.addresses.borrow();
         let roster = Roster {
+            peers: leaders.iter().map(|(server, at)| (server.clone(), at.peer.clone())).collect(),
             addresses: copies.iter().map(|(host, it)| (host.clone(), address(it.copy))).collect(),
             max_bytes_per_second: state.cluster.max_bytes_per_second,
             ..state.groups.get(&copy.server)?.roster()

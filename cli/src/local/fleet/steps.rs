@@ -14,7 +14,6 @@ use tokio::time::{sleep, timeout};
 
 use super::{Fleet, STOP_GRACE, State, stop_all};
 use crate::local::cluster_file::{Copy, CopyPorts, GroupEntry};
-use crate::local::power_cut;
 
 /// Between two looks at all servers, and before the next one after a failure.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -56,10 +55,7 @@ impl Fleet {
 
     /// Keeps durably how many copies each server shall have.
     pub(in crate::local) fn wish_copies(&self, copies: u16) -> anyhow::Result<()> {
-        self.edit(|cluster| {
-            cluster.copies = copies;
-            cluster.unsynced_since = power_cut::unsynced_since(cluster);
-        })
+        self.edit(|cluster| cluster.copies = copies)
     }
 
     /// Has a server go on with the only copy that it has left, which is on this host.

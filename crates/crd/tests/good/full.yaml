@@ -4,6 +4,8 @@ kind: KvCluster
 metadata:
   name: demo
 spec:
+  copies: 3
+  replaceAfterSeconds: 300
   replicas: 5
   virtualNodes: 1000
   placement: Classic

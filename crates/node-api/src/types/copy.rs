@@ -15,7 +15,11 @@ pub struct Roster {
     /// The hosts whose copies shall vote; the first one is preferred as the leader. Without any the
     /// group stays as it is.
     pub wanted: Vec<String>,
-    /// The most bytes a second with which a copy is filled.
+    /// Where the leaders of all servers take handoffs, by server. So a range that is frozen at a
+    /// failover does not wait for a coordinator.
+    #[serde(default)]
+    pub peers: BTreeMap<String, String>,
+    /// The most bytes a second with which a copy is filled, or a range is moved.
     pub max_bytes_per_second: Option<u64>,
 }
 

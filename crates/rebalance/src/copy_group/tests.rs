@@ -10,7 +10,12 @@ fn names(letters: &str) -> Vec<String> {
 }
 
 fn policy(hosts: &[String], copies: usize) -> CopyPolicy<'_> {
-    CopyPolicy { hosts, copies, replace_after: Duration::from_secs(REPLACE_AFTER) }
+    CopyPolicy {
+        hosts,
+        sites: const { &BTreeMap::new() },
+        copies,
+        replace_after: Duration::from_secs(REPLACE_AFTER),
+    }
 }
 
 fn plan(group: &mut CopyGroup, hosts: &str, copies: usize, seconds: u64) -> Option<CopyStep> {
@@ -129,4 +134,33 @@ fn nothing_is_given_up_while_a_copy_may_have_data() {
     group.learn("a", Some(CopyState::default()));
     assert_eq!(plan(&mut group, "abc", 3, 0), None);
     assert!(!group.last_copy().unwrap().has_data);
+}
+
+#[test]
+fn copies_keep_apart_within_their_reach() {
+    let hosts = names("abcdefg");
+    for (machines, zones, expected) in [
+        ("1123456", "xxxxxxx", "acd"),
+        ("1234567", "xxyyzzz", "ace"),
+        ("1234567", "xxxxxyz", "afb"),
+        ("1111111", "xxxxxxx", "abc"),
+    ] {
+        let sites = names(machines).into_iter().zip(names(zones));
+        let sites = sites.map(|(machine, zone)| Site { machine: Some(machine), zone: Some(zone) });
+        let sites = &hosts.iter().cloned().zip(sites).collect();
+        let mut group = CopyGroup::new("a", names("a"));
+        group.plan(CopyPolicy { sites, ..policy(&hosts, 3) }, Duration::ZERO);
+        assert_eq!(group.roster().wanted, names(expected));
+    }
+}
+
+#[test]
+fn a_new_planner_outranks_the_one_before() {
+    let mut group = CopyGroup::new("a", names("abc"));
+    plan(&mut group, "abc", 3, 0);
+    let seen = [(1, "abc"), (1, "abd"), (7, "abc"), (7, "abd")].map(|(version, wanted)| {
+        group.outrank(version, &names(wanted));
+        group.roster().version
+    });
+    assert_eq!(seen, [1, 2, 8, 8]);
 }

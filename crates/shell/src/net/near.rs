@@ -1,4 +1,5 @@
-//! Shell. Streams between parts of a cluster: those within one process pass bytes on in memory.
+//! Shell. Streams between parts of a cluster: those within one process pass bytes on in memory,
+//! those on one machine through Unix sockets.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -8,10 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf, duplex};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::mpsc;
 
-use super::{Listening, canonical, connect};
+use super::{Listening, canonical, connect, unix};
 
 /// The most that is written in one direction and not read yet.
 const PIPE_BYTES: usize = 256 << 10;
@@ -22,10 +23,11 @@ const BACKLOG: usize = 1_024;
 static LISTENERS: Mutex<BTreeMap<SocketAddr, mpsc::Sender<DuplexStream>>> =
     Mutex::new(BTreeMap::new());
 
-/// A listener for clients on any machine, with a shorter way for those in this process.
+/// A listener for clients on any machine, with shorter ways for those that are near.
 #[derive(Debug)]
 pub struct StreamListener {
     near: Mutex<mpsc::Receiver<DuplexStream>>,
+    unix: Option<UnixListener>,
     tcp: TcpListener,
     address: SocketAddr,
 }
@@ -42,10 +44,10 @@ impl StreamListener {
         if address.ip().is_loopback() {
             lock(&LISTENERS).insert(address, sender);
         }
-        Ok(Self { near: Mutex::new(near), tcp, address })
+        Ok(Self { near: Mutex::new(near), unix: unix::listen(address), tcp, address })
     }
 
-    /// The next connection, and where it comes from; port 0 says from this process.
+    /// The next connection, and where it comes from; port 0 says by a shorter way.
     ///
     /// # Errors
     /// The system could not give it to this process.
@@ -55,16 +57,20 @@ impl StreamListener {
 
     /// As [`StreamListener::accept`], if there is one.
     pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
+        let from = SocketAddr::new(self.address.ip(), 0);
         if let Poll::Ready(Some(stream)) = lock(&self.near).poll_recv(cx) {
-            let from = SocketAddr::new(self.address.ip(), 0);
             return Poll::Ready(Ok((Stream::Memory(stream, self.address), from)));
+        }
+        if let Some(Poll::Ready(accepted)) = self.unix.as_ref().map(|it| it.poll_accept(cx)) {
+            let socket = unix::Socket::new(accepted?.0)?;
+            return Poll::Ready(Ok((Stream::Unix(socket, self.address), from)));
         }
         let (stream, address) = ready!(self.tcp.poll_accept(cx))?;
         Poll::Ready(Ok((Stream::Tcp(stream), canonical(address))))
     }
 }
 
-/// Connects to `host:port`, in memory where this process listens there.
+/// Connects to `host:port`, by the shortest way.
 ///
 /// # Errors
 /// Nobody listens there.
@@ -76,6 +82,11 @@ pub async fn connect_near(address: &str) -> io::Result<Stream> {
         if listener.try_send(accepted).is_ok() {
             return Ok(Stream::Memory(stream, address));
         }
+    }
+    if let Ok(address) = address.parse()
+        && let Some(socket) = unix::connect(address).await
+    {
+        return Ok(Stream::Unix(socket, address));
     }
     connect(address).await.map(Stream::Tcp)
 }
@@ -91,17 +102,19 @@ pub enum Stream {
     Tcp(TcpStream),
     /// Within this process, with where the server of the two listens.
     Memory(DuplexStream, SocketAddr),
+    /// On this machine, likewise.
+    Unix(unix::Socket, SocketAddr),
 }
 
 impl Stream {
-    /// The own end; of a connection in memory where the server of the two listens.
+    /// The own end; without TCP, where the server of the two listens.
     ///
     /// # Errors
     /// The connection has ended.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.local_addr(),
-            Self::Memory(_, address) => Ok(*address),
+            Self::Memory(_, address) | Self::Unix(_, address) => Ok(*address),
         }
     }
 }
@@ -115,6 +128,7 @@ impl AsyncRead for Stream {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_read(cx, buffer),
             Self::Memory(stream, _) => Pin::new(stream).poll_read(cx, buffer),
+            Self::Unix(socket, _) => Pin::new(&mut socket.input).poll_read(cx, buffer),
         }
     }
 }
@@ -128,6 +142,7 @@ impl AsyncWrite for Stream {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_write(cx, bytes),
             Self::Memory(stream, _) => Pin::new(stream).poll_write(cx, bytes),
+            Self::Unix(socket, _) => socket.poll_write(cx, &[IoSlice::new(bytes)]),
         }
     }
 
@@ -139,6 +154,7 @@ impl AsyncWrite for Stream {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
             Self::Memory(stream, _) => Pin::new(stream).poll_write_vectored(cx, slices),
+            Self::Unix(socket, _) => socket.poll_write(cx, slices),
         }
     }
 
@@ -154,6 +170,7 @@ impl AsyncWrite for Stream {
         match self.get_mut() {
             Self::Tcp(stream) => Pin::new(stream).poll_shutdown(cx),
             Self::Memory(stream, _) => Pin::new(stream).poll_shutdown(cx),
+            Self::Unix(socket, _) => Poll::Ready(socket.shut_down()),
         }
     }
 }

@@ -91,3 +91,19 @@ fn the_end_of_the_server_finishes_what_was_taken() {
         held.hears(&["-TRYAGAIN the server is stopping"]).await;
     });
 }
+
+#[test]
+fn a_router_gets_no_error_for_what_waited_for_the_disk() {
+    with_server(Config { pending_bytes_max: 1, ..config() }, async |server| {
+        let mut router = server.connect().await;
+        router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k u", "+OK")]).await;
+        server.engine.hold();
+        router.send(&["SET k v", "SET k w", "SET l w"]).await;
+        while server.metrics.held.get() == 0 {
+            tokio::task::yield_now().await;
+        }
+        server.begin_end().await;
+        server.engine.let_go();
+        router.hears(&["+OK", LEAVING, BYE, "closed"]).await;
+    });
+}

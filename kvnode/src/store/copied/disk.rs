@@ -20,6 +20,7 @@ use super::directory::{self, Holds, INCOMING_DIR, NEXT_ENGINE_DIR, holds};
 use super::engine::{CopiedEngine, Proposal};
 use super::entries::{Entries, barrier, body_of, entry_of};
 use super::files::CopyFiles;
+use super::power_cut;
 use super::remembered::{Content, Remembered, Seat};
 use crate::store::durable_file::sync_dir;
 use crate::store::engine::{
@@ -74,7 +75,7 @@ impl CopyDisk {
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<(), OpenError> {
-        let remembered = Remembered::new(OsRng.next_u64(), seat, Content::Whole);
+        let remembered = Remembered::new(seat.draw_id(), seat, Content::Whole);
         let engine = DiskEngine::open(&dir.join(ENGINE_DIR), config, on_failure)?;
         let members = ConfState { voters: vec![remembered.copy], ..ConfState::default() };
         engine
@@ -96,7 +97,7 @@ impl CopyDisk {
         let io_error = |error| OpenError::from_io(dir, error);
         let misplaced =
             |found: &str| Err(OpenError::Misplaced { path: dir.into(), found: found.into() });
-        let mut id = OsRng.next_u64();
+        let mut id = seat.draw_id();
         match holds(dir)? {
             Holds::Copy(found) if found == *seat => return Self::open(dir, config, on_failure),
             Holds::Copy(found) if found.group == seat.group => {
@@ -226,6 +227,23 @@ impl CopyDisk {
         let is_unreadable = self.engine.read_failures().count().get() > 0;
         let trouble = is_unreadable.then_some(Trouble::Unreadable);
         Ok((free_bytes, trouble.or(is_full.then_some(Trouble::DiskFull))))
+    }
+
+    /// Whether a power cut may have taken entries that this copy has confirmed.
+    pub(crate) fn may_have_forgotten(&self) -> io::Result<bool> {
+        power_cut::has_happened(&self.dir)
+    }
+
+    /// This copy has all that it has confirmed, and goes on to confirm more.
+    pub(crate) fn vouch(&self) -> io::Result<()> {
+        self.sync()?;
+        power_cut::expect(&self.dir, self.config.durability)
+    }
+
+    /// The same, where it ends.
+    pub(crate) fn close(&self) -> io::Result<()> {
+        self.sync()?;
+        power_cut::expect(&self.dir, Durability::Always)
     }
 
     /// All of the log is on disk after this.

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use copies::CopyId;
 use serde::{Deserialize, Serialize};
+use shell::rng::{OsRng, Rng as _};
 
 use crate::store::durable_file::{if_there, replace, sync_dir};
 use crate::store::error::OpenError;
@@ -46,6 +47,13 @@ pub(super) enum Content {
     Empty,
     /// What is committed, as far as it has come here.
     Whole,
+}
+
+impl Seat {
+    /// For a new copy there.
+    pub(super) fn draw_id(&self) -> CopyId {
+        copies::copy_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
+    }
 }
 
 impl Remembered {

@@ -1,6 +1,7 @@
 use crd::api::api_resource;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use kube::core::ObjectMeta;
+use node_api::{CopyState, Host, HostedCopy};
 use serde_json::{Value, json};
 
 use super::*;
@@ -98,4 +99,31 @@ fn what_is_known_is_kept_when_the_cluster_says_less() {
     assert!(known.facts().object.is_none());
     known.take_cluster(Event::Init).expect("no news");
     check_kept(&mut known, Event::InitDone, "there is no KvCluster apps/demo");
+}
+
+#[test]
+fn a_server_is_where_its_latest_group_was_led_last() {
+    let mut known = started();
+    assert_eq!(known.hosts(), None, "with one copy nobody is asked");
+    let mut with_copies = object(5, 'a');
+    with_copies.data["spec"] = json!({ "copies": 3 });
+    known.take_cluster(Event::Apply(with_copies)).expect("a ring");
+    assert_eq!(known.hosts().expect("pods").1["demo-0"].to_string(), "10.0.0.1:6401");
+    let leader = |host, incarnation, reign: Option<(u64, u64)>| {
+        let (group, term) = reign.unzip();
+        let state = term.map(|term| CopyState { leads: true, term, ..CopyState::default() });
+        let (incarnation, (ports, wish)) = (handoff::Incarnation(incarnation), Default::default());
+        let copies = [("demo-0".into(), HostedCopy { incarnation, group, ports, wish, state })];
+        let (address, copies) = (([10, 0, 0, host], 1).into(), copies.into());
+        Hosts([(String::new(), Host { address, answers: true, copies })].into())
+    };
+    known.take_hosts(leader(2, u128::MAX, Some((6, 2))));
+    check(&mut known, 2, 5, &[("demo-0", "10.0.0.2:0")]);
+    let former = [(5, 9), (6, 1)].map(|reign| leader(3, u128::MAX, Some(reign)));
+    for no_news in former.into_iter().chain([Hosts::default(), leader(3, 1, None)]) {
+        known.take_hosts(no_news);
+        assert_eq!(known.membership(), None);
+    }
+    known.take_hosts(leader(1, u128::MAX, None));
+    check(&mut known, 3, 5, &[("demo-0", "10.0.0.1:0")]);
 }

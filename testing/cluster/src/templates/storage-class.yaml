@@ -6,3 +6,10 @@ metadata:
 provisioner: ringkv.test/host-path
 volumeBindingMode: WaitForFirstConsumer
 allowVolumeExpansion: true
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
+metadata:
+  name: memory
+provisioner: ringkv.test/host-path
+volumeBindingMode: WaitForFirstConsumer

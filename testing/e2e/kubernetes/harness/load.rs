@@ -17,7 +17,7 @@ const WORKING_WITHIN: Duration = Duration::from_secs(90);
 /// How long it may take to read every key and to judge.
 const JUDGED_WITHIN: Duration = Duration::from_secs(120);
 /// The longest that a scenario may take; the load ends by itself then.
-const MAX_SECONDS: u32 = 600;
+const MAX_SECONDS: u32 = 1_800;
 /// How long after a fault operations may still meet it: nodes that are busy go on sending
 /// connections to a pod that is gone, and routers wait for its successor.
 const ALLOWANCE_MS: u64 = 10_000;
@@ -125,7 +125,7 @@ fn manifest(cluster: &Cluster, settings: Settings, node: Option<&str>) -> anyhow
     Ok(json!({
         "apiVersion": "v1",
         "kind": "Pod",
-        "metadata": { "name": "load" },
+        "metadata": { "name": "load", "labels": { "app": "load" } },
         "spec": {
             "restartPolicy": "Never",
             "nodeSelector": node.map(|node| json!({ "kubernetes.io/hostname": node })),

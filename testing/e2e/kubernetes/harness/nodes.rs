@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
+use stages::processes::output_of;
 
 use super::kubectl::{Kubectl, run};
 use super::pod::{has_condition, name};
@@ -32,13 +33,38 @@ pub(crate) fn cut_off(node: &str) -> anyhow::Result<Undo> {
     Ok(Undo::new("a node is cut off", move || xtask(&["cluster", "connect", &node])))
 }
 
+/// Has a node die, or the API server with `control-plane`, until this is dropped.
+pub(crate) fn power_off(settings: &'static Settings, machine: &str) -> anyhow::Result<Undo> {
+    let machine = machine.to_owned();
+    let switch = move |is_on: bool| {
+        let Some(kind) = &settings.kind_cluster else {
+            return xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &machine]);
+        };
+        // With two containers stopped, they might come back with each other's addresses.
+        let (verbs, container) = match &*machine {
+            "control-plane" => (["pause", "unpause"], format!("{kind}-control-plane")),
+            _ => (["kill", "start"], machine.clone()),
+        };
+        output_of(Command::new("docker").args([verbs[usize::from(is_on)], &container])).map(drop)
+    };
+    switch(false)?;
+    Ok(Undo::new("a machine stays off", move || switch(true)))
+}
+
+/// The address of a node.
+pub(crate) fn address(settings: &'static Settings, node: &str) -> anyhow::Result<String> {
+    let path = r#"--output=jsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
+    Kubectl::cluster(settings).run(&["get", "node", node, path])
+}
+
 /// `kubectl drain`, which respects disruption budgets; until this is dropped.
 pub(crate) fn drain(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let (kubectl, name) = (Kubectl::cluster(settings), node.to_owned());
     let uncordon = move || kubectl.run(&["uncordon", &name]).map(drop);
     let drained = Undo::new("a node stays drained", uncordon);
     let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=150s"];
-    Kubectl::cluster(settings).run(&[&["drain", node], &flags[..]].concat())?;
+    Kubectl::cluster(settings)
+        .run(&[&["drain", node, "--pod-selector=app!=load"], &flags[..]].concat())?;
     Ok(drained)
 }
 

@@ -11,6 +11,7 @@ use super::helm::{self, helm};
 use super::kubectl::Kubectl;
 use super::pod::{self, is_ready, name};
 use super::settings::Settings;
+use super::undo::Undo;
 use super::wait;
 
 /// Where it is installed.
@@ -59,9 +60,32 @@ pub(crate) fn install(settings: &Settings, namespace: &str, values: &Value) -> a
     helm(settings, &[&install[..], &flags].concat()).map(drop)
 }
 
+/// `helm upgrade` to this chart and image.
+pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::Result<()> {
+    let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
+    let image = format!("image.repository={repository},image.tag={tag}");
+    let upgrade = ["upgrade", RELEASE, chart, "--namespace", NAMESPACE, "--wait"];
+    helm(settings, &[&upgrade[..], &["--set-string", &image]].concat()).map(drop)
+}
+
+/// Has none run until this is dropped.
+pub(crate) fn stop(settings: &'static Settings) -> anyhow::Result<Undo> {
+    let scale = move |replicas: &str| {
+        let arguments = ["scale", "deployment", "--selector", SELECTOR, "--replicas", replicas];
+        Kubectl::of(settings, NAMESPACE).run(&arguments).map(drop)
+    };
+    scale("0")?;
+    let stopped = Undo::new("no operator runs", move || scale("1"));
+    wait_gone(settings).map(|()| stopped)
+}
+
 /// Removes it, and waits until its pods are gone.
 pub(crate) fn uninstall(settings: &'static Settings) -> anyhow::Result<()> {
     helm(settings, &["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait"])?;
+    wait_gone(settings)
+}
+
+fn wait_gone(settings: &'static Settings) -> anyhow::Result<()> {
     wait::until("the operator goes", READY_WITHIN, || {
         let pods = pods(settings)?;
         ensure!(pods.is_empty(), "{} pods", pods.len());

@@ -48,7 +48,7 @@ pub(crate) fn kill(settings: &Settings, kubectl: &Kubectl, pod: &Value) -> anyho
 }
 
 /// Sends SIGKILL to the processes of a pod, which run on this machine. It may have none.
-fn kill_processes(uid: &str) {
+pub(crate) fn kill_processes(uid: &str) {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let ids = entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());
     for id in ids {

@@ -9,6 +9,9 @@
 //! | `RINGKV_NEXT_IMAGE` | the same under another name, to which servers are rolled |
 //! | `RINGKV_LOAD_IMAGE` | the image of `ringkv-load` |
 //! | `RINGKV_TEST_CLUSTER` | `1`: it is that of `cargo xtask cluster`; nodes may be cut off |
+//! | `RINGKV_KIND_CLUSTER` | the name of the cluster, if it is of kind; nodes may be killed |
+//! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | of commit dfd6aa0, from which a test upgrades |
+//! | `RINGKV_LONG` | `1`: tests of copies take their full size, and long pauses fail them |
 
 use std::env;
 use std::path::PathBuf;
@@ -28,6 +31,12 @@ pub(crate) struct Settings {
     pub(crate) load_image: String,
     /// Whether nodes may be cut off and processes killed.
     pub(crate) own_cluster: bool,
+    pub(crate) kind_cluster: Option<String>,
+    /// Its image and the directory of its chart.
+    pub(crate) first_release: Option<(String, String)>,
+    pub(crate) is_long: bool,
+    /// Where they are built.
+    pub(crate) applications: PathBuf,
 }
 
 /// The settings, or `None` where there is no cluster and that may be.
@@ -51,6 +60,10 @@ fn read() -> Settings {
         next_image: text("RINGKV_NEXT_IMAGE", format!("{image}-next")),
         load_image: text("RINGKV_LOAD_IMAGE", "localhost/ringkv-load:e2e".to_owned()),
         own_cluster: is_set("RINGKV_TEST_CLUSTER"),
+        kind_cluster: env::var("RINGKV_KIND_CLUSTER").ok(),
+        first_release: env::var("RINGKV_FIRST_IMAGE").ok().zip(env::var("RINGKV_FIRST_CHART").ok()),
+        is_long: is_set("RINGKV_LONG"),
+        applications: root().join("target/applications"),
         image,
     }
 }

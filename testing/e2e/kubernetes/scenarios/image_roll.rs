@@ -65,7 +65,7 @@ fn a_broken_image_takes_one_server_and_can_be_corrected() -> anyhow::Result<()> 
 }
 
 /// Waits until every server runs that image.
-fn wait_image(cluster: &Cluster, image: &str) -> anyhow::Result<()> {
+pub(super) fn wait_image(cluster: &Cluster, image: &str) -> anyhow::Result<()> {
     wait::until("every server has the image", SETTLED_WITHIN, || {
         let pods = cluster.pods("node")?;
         let images: Vec<_> = pods.values().map(|pod| (image_of(pod), is_ready(pod))).collect();

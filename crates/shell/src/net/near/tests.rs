@@ -14,10 +14,10 @@ fn listener() -> StreamListener {
 }
 
 /// One for each way.
-fn listeners() -> [StreamListener; 2] {
-    let (far, near) = (listener(), listener());
-    lock(&LISTENERS).remove(&far.address);
-    [far, near]
+fn listeners() -> [StreamListener; 3] {
+    let (far, apart, near) = (StreamListener { unix: None, ..listener() }, listener(), listener());
+    lock(&LISTENERS).retain(|address, _| ![far.address, apart.address].contains(address));
+    [far, apart, near]
 }
 
 async fn both_ends(listener: &StreamListener) -> (Stream, Stream, SocketAddr) {
@@ -29,7 +29,9 @@ async fn both_ends(listener: &StreamListener) -> (Stream, Stream, SocketAddr) {
 
 #[tokio::test]
 async fn a_connection_takes_the_shortest_way() {
-    let [far, near] = listeners();
+    let [far, apart, near] = listeners();
+    let is_unix = matches!(both_ends(&apart).await, (Stream::Unix(..), Stream::Unix(..), _));
+    assert_eq!(is_unix, cfg!(target_os = "linux"));
     let (client, server, from) = both_ends(&far).await;
     assert!(matches!((&client, &server), (Stream::Tcp(_), Stream::Tcp(_))));
     assert_ne!(from.port(), 0);

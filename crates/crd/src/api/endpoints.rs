@@ -1,0 +1,46 @@
+//! Pure. Where the server pods are, from the endpoints of their Service.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
+
+/// The most pods that are looked at: members, and as many that come or go.
+pub const MAX_SERVER_PODS: usize = 2 * ring::MAX_MEMBERS;
+
+/// One of them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ServerPod {
+    /// Where it is.
+    pub address: IpAddr,
+    /// Whether Kubernetes says that it can serve.
+    pub is_serving: bool,
+}
+
+/// Which of several endpoints of one name is meant, as while a pod moves: the greatest.
+type Rank = (bool, bool, bool, bool, Reverse<IpAddr>);
+
+/// The pods by name.
+#[must_use]
+pub fn server_pods(slices: &[Arc<EndpointSlice>]) -> BTreeMap<String, ServerPod> {
+    let mut best: BTreeMap<&str, (Rank, ServerPod)> = BTreeMap::new();
+    for (name, rank, pod) in slices.iter().flat_map(|slice| &slice.endpoints).filter_map(read) {
+        if best.get(name).map_or(best.len() < MAX_SERVER_PODS, |(known, _)| *known < rank) {
+            best.insert(name, (rank, pod));
+        }
+    }
+    best.into_iter().map(|(name, (_, pod))| (name.to_owned(), pod)).collect()
+}
+
+fn read(endpoint: &Endpoint) -> Option<(&str, Rank, ServerPod)> {
+    let name = endpoint.hostname.as_deref()?;
+    let address: IpAddr = endpoint.addresses.first()?.parse().ok()?;
+    let conditions = endpoint.conditions.clone().unwrap_or_default();
+    let is_ready = conditions.ready.unwrap_or(true);
+    let is_serving = conditions.serving.unwrap_or(is_ready);
+    let is_terminating = conditions.terminating.unwrap_or(false);
+    let rank = (!is_terminating, is_serving, is_ready, address.is_ipv4(), Reverse(address));
+    Some((name, rank, ServerPod { address, is_serving }))
+}

@@ -1,0 +1,83 @@
+//! Shell. Keeps a question open at each host, which answers as soon as anything has changed. So
+//! routers, the operator and the hosts themselves hear of a new leader from its own host.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use handoff::ClusterId;
+use tokio::sync::watch;
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use crate::Secret;
+use crate::client::NodeClient;
+use crate::hosts::{Host, Hosts};
+
+/// How long a host may be silent. Without news it answers after a second.
+const MAX_SILENCE: Duration = Duration::from_secs(3);
+/// Before the next question to one that does not answer: at first, and at most.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+
+/// See the module. The questions end with this value.
+pub struct HostWatch {
+    client: NodeClient,
+    cluster: ClusterId,
+    followed: BTreeMap<String, (SocketAddr, AbortOnDropHandle<()>)>,
+    known: watch::Sender<Hosts>,
+}
+
+impl HostWatch {
+    /// Follows nobody yet.
+    #[must_use]
+    pub fn new(cluster: ClusterId, token: Option<&Secret>) -> Self {
+        let client = NodeClient::new(MAX_SILENCE).with_token(token);
+        Self { client, cluster, followed: BTreeMap::new(), known: watch::Sender::default() }
+    }
+
+    /// What they have said, with each change.
+    #[must_use]
+    pub fn subscribe(&self) -> watch::Receiver<Hosts> {
+        self.known.subscribe()
+    }
+
+    /// Follows these hosts, and forgets all others. Must be called inside a runtime.
+    pub fn follow(&mut self, hosts: &BTreeMap<String, SocketAddr>) {
+        self.followed.retain(|name, (address, _)| hosts.get(name) == Some(address));
+        self.known.send_if_modified(|Hosts(known)| {
+            let n_before = known.len();
+            known.retain(|name, host| hosts.get(name) == Some(&host.address));
+            known.len() != n_before
+        });
+        for (name, address) in hosts {
+            if !self.followed.contains_key(name) {
+                let asking = AbortOnDropHandle::new(tokio::spawn(self.ask(name.clone(), *address)));
+                self.followed.insert(name.clone(), (*address, asking));
+            }
+        }
+    }
+
+    fn ask(&self, name: String, address: SocketAddr) -> impl Future<Output = ()> + use<> {
+        let (client, cluster, known) = (self.client.clone(), self.cluster, self.known.clone());
+        let mut host = Host { address, answers: false, copies: BTreeMap::new() };
+        let (mut generation, mut pause) = (None, BACKOFF.0);
+        async move {
+            loop {
+                let said = client.host(&address.to_string(), generation).await.ok();
+                let said = said.filter(|said| said.cluster == cluster && said.name == name);
+                generation = said.as_ref().map(|said| said.generation);
+                host.answers = said.is_some();
+                if let Some(said) = said {
+                    (host.copies, pause) = (said.copies, BACKOFF.0);
+                }
+                known.send_if_modified(|Hosts(known)| {
+                    known.insert(name.clone(), host.clone()).as_ref() != Some(&host)
+                });
+                if !host.answers {
+                    sleep(pause).await;
+                    pause = (pause * 2).min(BACKOFF.1);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,71 @@
+//! Shell. Unix sockets beside listeners on loopback addresses: they spare the work of TCP. Their
+//! names are abstract, so they end with their process. Only Linux has those.
+
+use std::io::{self, IoSlice};
+use std::net::SocketAddr;
+use std::os::fd::AsFd as _;
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use rustix::io::{Errno, writev};
+use rustix::net::{Shutdown, shutdown};
+use tokio::io::AsyncWrite as _;
+use tokio::net::unix::pipe::{Receiver, Sender};
+use tokio::net::{UnixListener, UnixStream};
+
+/// One connection, as two ends of pipes. Who asks for room in a Unix socket is woken whenever the
+/// other side reads. A [`UnixStream`] always asks, and this only while there is none.
+#[derive(Debug)]
+pub struct Socket {
+    pub(super) input: Receiver,
+    full: Option<Sender>,
+}
+
+fn name(address: SocketAddr) -> Option<String> {
+    (cfg!(target_os = "linux") && address.ip().is_loopback()).then(|| format!("\0ringkv/{address}"))
+}
+
+/// Beside the listener that this process has at the address, where that can be.
+pub(super) fn listen(address: SocketAddr) -> Option<UnixListener> {
+    UnixListener::bind(name(address)?).ok()
+}
+
+/// To such a listener of the same user: anybody may take a name that is free.
+pub(super) async fn connect(address: SocketAddr) -> Option<Socket> {
+    let stream = UnixStream::connect(name(address)?).await.ok()?;
+    let is_own = stream.peer_cred().ok()?.uid() == rustix::process::geteuid().as_raw();
+    Socket::new(stream).ok().filter(|_| is_own)
+}
+
+impl Socket {
+    pub(super) fn new(stream: UnixStream) -> io::Result<Self> {
+        Ok(Self {
+            input: Receiver::from_owned_fd_unchecked(stream.into_std()?.into())?,
+            full: None,
+        })
+    }
+
+    pub(super) fn poll_write(
+        &mut self,
+        cx: &mut Context<'_>,
+        slices: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let full = match &mut self.full {
+            Some(full) => full,
+            None => match writev(&self.input, slices) {
+                Err(Errno::WOULDBLOCK) => {
+                    let same = self.input.as_fd().try_clone_to_owned()?;
+                    self.full.insert(Sender::from_owned_fd_unchecked(same)?)
+                }
+                written => return Poll::Ready(Ok(written?)),
+            },
+        };
+        let written = ready!(Pin::new(full).poll_write_vectored(cx, slices));
+        self.full = None;
+        Poll::Ready(written)
+    }
+
+    pub(super) fn shut_down(&self) -> io::Result<()> {
+        Ok(shutdown(&self.input, Shutdown::Write)?)
+    }
+}

@@ -1,0 +1,95 @@
+//! Shell. The process of a server pod. While its server has one copy, it is that server. Else it is
+//! a host: it runs one process for each copy on its volume. The operator has it change from one to
+//! the other, without a restart of the pod (docs/adr/0019-hosts-on-kubernetes.md).
+
+mod api;
+mod copies;
+mod metrics;
+mod neighbours;
+mod process;
+mod roster;
+mod volume;
+
+use std::io;
+
+use crd::api::ClusterName;
+use node_api::{CopyPorts, CopyWish, HostTask, HostedCopy};
+use shell::signal::Shutdown;
+use tokio_util::sync::CancellationToken;
+
+use crate::admin::Refused;
+use crate::config::Config;
+use crate::run_error::RunError;
+use crate::server::DataServer;
+use crate::{app, control};
+use api::{HostApi, Orders};
+use volume::{Entry, Volume};
+
+/// Runs until a signal says stop. Blocks this thread.
+pub(crate) fn run(config: &Config, cluster: &ClusterName) -> Result<(), RunError> {
+    let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
+    let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
+    let (mut signals, stopping) = (signals.map_err(RunError::Start)?, stop.clone());
+    app::on_own_thread("signals", runtime, async move {
+        let reason = signals.asked().await;
+        tracing::info!(?reason, "stopping");
+        stopping.cancel();
+    })?;
+    let volume = Volume::new(config);
+    while !stop.is_cancelled() {
+        match volume.load()? {
+            Some(entries) => {
+                let runtime = app::runtime()?;
+                let ended = runtime.block_on(copies::run(config, cluster, entries, &stop));
+                // Some of its threads may wait for a disk that hangs.
+                runtime.shutdown_background();
+                ended?;
+            }
+            None => run_alone(config, &volume, &stop)?,
+        }
+    }
+    Ok(())
+}
+
+/// Is the server, until the process is to end or to become a host.
+fn run_alone(config: &Config, volume: &Volume, stop: &CancellationToken) -> Result<(), RunError> {
+    let (listeners, mut opened) = (app::Listeners::open(config)?, control::open(config)?);
+    let (at, incarnation) = (&config.addresses, opened.identity.server.incarnation);
+    let ports =
+        CopyPorts { resp: at.resp.port(), http: at.http.port(), peer: at.peer.port(), copy: 0 };
+    let only =
+        HostedCopy { incarnation, group: None, ports, wish: CopyWish::default(), state: None };
+    let (api, orders) = HostApi::new(config);
+    api.edit(|copies| drop(copies.insert(config.name.clone(), only)));
+    opened.routes = api.routes();
+    let mut is_discarded = false;
+    app::serve(app::runtime()?, config, listeners, opened, DataServer::start, async {
+        let task = stop.run_until_cancelled(become_host(orders, volume)).await;
+        is_discarded = task == Some(HostTask::Discard);
+        // The end would wait for questions that are open.
+        api.state.send_modify(|state| state.generation += 1);
+        io::Result::Ok(())
+    })?;
+    if is_discarded { volume.vacate() } else { Ok(()) }
+}
+
+/// Ends when the volume has become that of a host, by this task.
+async fn become_host(mut orders: Orders, volume: &Volume) -> HostTask {
+    loop {
+        let (order, done) = orders.next().await;
+        let stored = match (&order.task, order.seen) {
+            (&HostTask::Found(group), Some((incarnation, _))) => {
+                let own = (order.server, Entry { incarnation, group, is_founded: false });
+                volume.work(|it| it.check_room().and_then(|()| it.store(&[own].into()))).await
+            }
+            (HostTask::Discard, Some(_)) => volume.work(|it| it.store(&[].into())).await,
+            _ => Err(Refused::new(409, "not a host", "found a group for its own server first")),
+        };
+        let is_host = stored.is_ok();
+        let _ = done.send(stored);
+        if is_host {
+            tracing::info!("this pod becomes a host of several copies");
+            return order.task;
+        }
+    }
+}

@@ -1,0 +1,253 @@
+//! Shell. A host at work: it runs the copies that its volume names, and carries out orders. It
+//! decides nothing, and needs nobody to go on as it is.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::time::Duration;
+
+use axum::Router;
+use axum::http::{Method, StatusCode, header};
+use axum::routing::get;
+use bytes::Bytes;
+use crd::api::ClusterName;
+use crd::names::{COPY_PORTS, Names};
+use futures_util::future::join_all;
+use node_api::{
+    CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts, HttpClient, NodeClient,
+};
+use shell::net::TcpListener;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::api::{HostApi, Orders, outdated};
+use super::process::Process;
+use super::volume::{Entries, Entry, Volume};
+use super::{metrics, neighbours, roster};
+use crate::admin::{METRICS_TYPE, Refused, for_those_who_know, limit_copies};
+use crate::app;
+use crate::config::Config;
+use crate::run_error::RunError;
+
+/// How long a copy may be silent. Without news it answers after a second.
+const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// Before a founding that has failed is tried again.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
+
+struct Host<'a> {
+    config: &'a Config,
+    names: Names<'a>,
+    volume: Volume,
+    entries: Entries,
+    running: BTreeMap<String, AbortOnDropHandle<()>>,
+    api: HostApi,
+    hosts: watch::Receiver<Hosts>,
+    /// Ends the host and its copies.
+    stop: CancellationToken,
+}
+
+/// Until the process is to end, or the volume is that of a server with one copy again.
+pub(super) async fn run(
+    config: &Config,
+    cluster: &ClusterName,
+    entries: Entries,
+    stop: &CancellationToken,
+) -> Result<(), RunError> {
+    let listener = TcpListener::from_std(app::listen(config.addresses.http, "HTTP", "--http")?);
+    let listener = listener.map_err(RunError::Start)?;
+    let (api, orders) = HostApi::new(config);
+    let watch = HostWatch::new(config.cluster, config.access.token.as_ref());
+    let host = Host {
+        config,
+        names: Names(&cluster.name),
+        volume: Volume::new(config),
+        entries,
+        running: BTreeMap::new(),
+        api,
+        hosts: watch.subscribe(),
+        stop: stop.child_token(),
+    };
+    host.entries.keys().for_each(|server| host.publish(server));
+    tracing::info!(servers = ?host.entries.keys(), "this pod hosts copies");
+    let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
+    tokio::select! {
+        () = host.work(orders) => Ok(()),
+        () = node_api::serve(listener, routes, never) => Ok(()),
+        Err(error) = neighbours::follow(cluster, config.data_dir.clone(), watch) => {
+            Err(RunError::ended("watch of the other pods", &error))
+        }
+    }
+}
+
+impl Host<'_> {
+    async fn work(mut self, mut orders: Orders) {
+        let stop = self.stop.clone();
+        let obeying = async {
+            loop {
+                self.start_all().await;
+                if let Ok((order, done)) = timeout(RETRY_AFTER, orders.next()).await {
+                    let _ = done.send(self.obey(order).await);
+                }
+            }
+        };
+        stop.run_until_cancelled::<_>(obeying).await.unwrap_or(());
+        join_all(self.running.into_values()).await;
+    }
+
+    async fn obey(&mut self, order: HostOrder) -> Result<(), Refused> {
+        let HostOrder { server, task, .. } = order;
+        self.ports(&server).ok_or_else(|| Refused::new(400, "no such server", &server))?;
+        let name = server.clone();
+        match (task, self.api.copy(&server)) {
+            (HostTask::Wish(wish), Some(held)) if wish.version >= held.wish.version => {
+                limit_copies(wish.wanted.len())?;
+                self.api.edit(|copies| drop(copies.insert(server, HostedCopy { wish, ..held })));
+            }
+            (HostTask::Found(group), held) => {
+                let incarnation = match held {
+                    Some(held) => held.incarnation,
+                    None => self.volume.work(move |it| it.create(&name)).await?,
+                };
+                self.running.remove(&server);
+                self.record(&server, Some(Entry { incarnation, group, is_founded: false })).await?;
+            }
+            (HostTask::Join(incarnation, group), None) => {
+                tracing::info!(server, "this pod gets a copy");
+                self.volume.work(move |it| it.discard(&name, group)).await?;
+                self.record(&server, Some(Entry { incarnation, group, is_founded: true })).await?;
+            }
+            (HostTask::Discard, Some(HostedCopy { group: Some(group), .. })) => {
+                tracing::info!(server, "a copy is not needed any more, and is deleted");
+                self.running.remove(&server);
+                self.volume.work(move |it| it.discard(&name, group)).await?;
+                self.record(&server, None).await?;
+            }
+            (HostTask::Dissolve, _) if self.is_alone() => {
+                tracing::info!("this pod becomes a server with one copy");
+                self.volume.work(Volume::dissolve).await?;
+                self.stop.cancel();
+            }
+            _ => return Err(outdated()),
+        }
+        Ok(())
+    }
+
+    /// Whether it has at most the copy of its own server, which is and stays the only voter.
+    fn is_alone(&self) -> bool {
+        self.api.state.borrow().copies.iter().all(|(server, HostedCopy { wish, state, .. })| {
+            *server == self.config.name
+                && wish.wanted == [server.as_str()]
+                && state
+                    .as_ref()
+                    .is_some_and(|it| it.roster == wish.version && it.voters == [it.copy])
+        })
+    }
+
+    /// Keeps durably which copy of a server there is, and then says so.
+    async fn record(&mut self, server: &str, entry: Option<Entry>) -> Result<(), Refused> {
+        let mut entries = self.entries.clone();
+        entries.remove(server);
+        entries.extend(entry.map(|entry| (server.to_owned(), entry)));
+        self.entries = self.volume.work(move |it| it.store(&entries).map(|()| entries)).await?;
+        self.publish(server);
+        Ok(())
+    }
+
+    fn publish(&self, server: &str) {
+        self.api.edit(|copies| {
+            copies.remove(server);
+            if let Some((entry, ports)) = self.entries.get(server).zip(self.ports(server)) {
+                let (incarnation, group) = (entry.incarnation, Some(entry.group));
+                let (wish, state) = (CopyWish::default(), None);
+                copies.insert(server.into(), HostedCopy { incarnation, group, ports, wish, state });
+            }
+        });
+    }
+
+    async fn start_all(&mut self) {
+        for (server, entry) in self.entries.clone() {
+            if !self.running.contains_key(&server)
+                && let Err(Refused(problem)) = self.start(&server, entry).await
+            {
+                tracing::error!(server, %problem, "a copy cannot be started; trying again");
+            }
+        }
+    }
+
+    async fn start(&mut self, server: &str, entry: Entry) -> Result<(), Refused> {
+        let (ports, name) = (self.ports(server).ok_or_else(outdated)?, server.to_owned());
+        if !entry.is_founded {
+            self.volume.work(move |it| it.found(&name, entry.group)).await?;
+            self.record(server, Some(Entry { is_founded: true, ..entry })).await?;
+        }
+        let at = |port| SocketAddr::new(self.config.addresses.http.ip(), port).to_string().into();
+        let options: [(&str, OsString); 8] = [
+            ("--name", server.into()),
+            ("--host", self.config.name.clone().into()),
+            ("--group", entry.group.to_string().into()),
+            ("--data", self.volume.dir(server).into()),
+            ("--resp", at(ports.resp)),
+            ("--http", at(ports.http)),
+            ("--peer", at(ports.peer)),
+            ("--copy", at(ports.copy)),
+        ];
+        let process = Process {
+            server: server.to_owned(),
+            arguments: options.into_iter().flat_map(|(name, value)| [name.into(), value]).collect(),
+            http: SocketAddr::new(self.own_address(), ports.http).to_string(),
+            client: NodeClient::new(MAX_SILENCE).with_token(self.config.access.token.as_ref()),
+            api: self.api.clone(),
+            hosts: self.hosts.clone(),
+            stop: self.stop.clone(),
+        };
+        self.running.insert(server.into(), AbortOnDropHandle::new(tokio::spawn(process.keep())));
+        Ok(())
+    }
+
+    /// `None` for a name that no server of this cluster can have.
+    fn ports(&self, server: &str) -> Option<CopyPorts> {
+        let ordinal = u16::try_from(self.names.ordinal(server)?).ok()?;
+        let [resp, http, peer, copy] = COPY_PORTS.map(|first| first + ordinal);
+        Some(CopyPorts { resp, http, peer, copy })
+    }
+
+    fn own_address(&self) -> IpAddr {
+        let bound = self.config.addresses.http.ip();
+        if bound.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound }
+    }
+
+    fn routes(&self) -> Router {
+        let (api, hosts) = (self.api.clone(), self.hosts.clone());
+        let ready = async move || match &roster::waiting(&api.state.borrow(), &hosts.borrow())[..] {
+            [] => (StatusCode::OK, "ready\n".to_owned()),
+            servers => {
+                let why = format!("the copies of {} are not complete\n", servers.join(", "));
+                (StatusCode::SERVICE_UNAVAILABLE, why)
+            }
+        };
+        let (api, address) = (self.api.clone(), self.own_address());
+        let metrics = move || async move {
+            ([(header::CONTENT_TYPE, METRICS_TYPE)], metrics::merge(&scrape(&api, address).await))
+        };
+        for_those_who_know(self.config.access.token.clone(), self.api.routes())
+            .route("/healthz", get(async || "ok\n"))
+            .route("/readyz", get(ready))
+            .route("/metrics", get(metrics))
+            .fallback(async || {
+                Refused::new(404, "no such path", "this pod hosts copies; see GET /admin/v1/host")
+            })
+    }
+}
+
+/// The metrics of each copy that answers, by server.
+async fn scrape(api: &HostApi, address: IpAddr) -> Vec<(String, String)> {
+    let (copies, client) = (api.state.borrow().copies.clone(), &HttpClient::new(MAX_SILENCE));
+    let texts = copies.into_iter().map(|(server, copy)| async move {
+        let url = format!("http://{}/metrics", SocketAddr::new(address, copy.ports.http));
+        let answer = client.send(Method::GET, &url, Bytes::new(), MAX_SILENCE).await.ok()?;
+        Some((server, String::from_utf8_lossy(answer.body()).into_owned()))
+    });
+    join_all(texts).await.into_iter().flatten().collect()
+}

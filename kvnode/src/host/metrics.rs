@@ -1,0 +1,44 @@
+//! Pure. The metrics of all copies on a host as one text, each sample with the label `server`.
+
+use std::collections::BTreeMap;
+
+/// Of texts as this program writes them, by server.
+pub(super) fn merge(texts: &[(String, String)]) -> String {
+    // The lines of a family have to stand together, and what describes it only once.
+    let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+    for (server, text) in texts {
+        let mut family = "";
+        for line in text.lines().filter(|line| *line != "# EOF") {
+            let is_description = line.starts_with('#');
+            if is_description {
+                family = line.split(' ').nth(2).unwrap_or_default();
+            }
+            let lines = families.entry(family).or_default();
+            let line = match line.split_once('{') {
+                _ if is_description => format!("{line}\n"),
+                Some((name, rest)) => format!("{name}{{server=\"{server}\",{rest}\n"),
+                None => line.replacen(' ', &format!("{{server=\"{server}\"}} "), 1) + "\n",
+            };
+            if !is_description || !lines.contains(&line) {
+                lines.push(line);
+            }
+        }
+    }
+    families.into_values().flatten().chain(["# EOF\n".to_owned()]).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn families_stay_together() {
+        let texts = [
+            ("x", "# TYPE a gauge\na 1\n# TYPE b counter\nb_total{c=\"d e\"} 2\n# EOF\n"),
+            ("y", "# TYPE a gauge\na 0\n# EOF\n"),
+        ];
+        assert_eq!(
+            super::merge(&texts.map(|(server, text)| (server.into(), text.into()))),
+            "# TYPE a gauge\na{server=\"x\"} 1\na{server=\"y\"} 0\n\
+             # TYPE b counter\nb_total{server=\"x\",c=\"d e\"} 2\n# EOF\n"
+        );
+    }
+}

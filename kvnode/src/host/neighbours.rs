@@ -1,0 +1,53 @@
+//! Shell. Where the other hosts are: by the endpoints of their Service, and until the API server
+//! answers by what was known last.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+
+use crd::api::{ClusterName, LazyClient, server_pods};
+use crd::names::{NODE_HTTP_PORT, Names};
+use futures_util::StreamExt as _;
+use k8s_openapi::api::discovery::v1::EndpointSlice;
+use kube::Api;
+use kube::runtime::{WatchStreamExt as _, reflector, watcher};
+use node_api::HostWatch;
+
+use crate::store::replace_file;
+
+const FILE: &str = "neighbours.json";
+
+/// Has all hosts followed. Ends only where no client of the API server can be made.
+pub(super) async fn follow(
+    cluster: &ClusterName,
+    dir: PathBuf,
+    mut hosts: HostWatch,
+) -> Result<(), kube::Error> {
+    let json = std::fs::read(dir.join(FILE)).unwrap_or_default();
+    let mut known: BTreeMap<String, SocketAddr> = serde_json::from_slice(&json).unwrap_or_default();
+    hosts.follow(&known);
+    let client = LazyClient::default().get().await?.clone();
+    let api: Api<EndpointSlice> = Api::namespaced(client, &cluster.namespace);
+    let of_servers = watcher::Config::default().labels(&Names(&cluster.name).slice_selector());
+    let (slices, writer) = reflector::store();
+    let mut events = watcher(api, of_servers).default_backoff().reflect(writer).boxed();
+    while let Some(event) = events.next().await {
+        if let Err(error) = event {
+            tracing::warn!(%error, "keeping the last known addresses of the other pods");
+        }
+        let pods = server_pods(&slices.state()).into_iter();
+        let found: BTreeMap<String, SocketAddr> =
+            pods.map(|(name, pod)| (name, (pod.address, NODE_HTTP_PORT).into())).collect();
+        // There are none before the first list, and while somebody has deleted the Service.
+        if !found.is_empty() && found != known {
+            hosts.follow(&found);
+            known.clone_from(&found);
+            let path = dir.join(FILE);
+            let keep = move || replace_file(&path, &serde_json::to_vec(&found)?);
+            if let Ok(Err(error)) = shell::blocking::run(keep).await {
+                tracing::warn!(%error, "the addresses of the other pods are not kept");
+            }
+        }
+    }
+    Ok(())
+}

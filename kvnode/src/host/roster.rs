@@ -1,0 +1,88 @@
+//! Pure. What a host tells a copy of the others, and whether its pod is ready.
+
+use node_api::{CopyWish, HostState, HostedCopy, Hosts, Roster, Standing};
+
+/// For this copy of a server. Hosts that have fallen silent stay in it: their copies may not have.
+pub(super) fn roster(server: &str, own: &HostedCopy, hosts: &Hosts) -> Roster {
+    let group = hosts.copies_of(server).filter(|(.., copy)| copy.group == own.group);
+    let addresses = group.map(|(name, host, copy)| (name.clone(), host.at(copy.ports.copy)));
+    let leaders = hosts.leaders(|_, _| true).into_iter();
+    let peers = leaders.map(|(server, (host, copy))| (server.clone(), host.at(copy.ports.peer)));
+    let CopyWish { version, wanted, max_bytes_per_second } = own.wish.clone();
+    let (addresses, peers) = (addresses.collect(), peers.collect());
+    Roster { version, addresses, wanted, peers, max_bytes_per_second }
+}
+
+/// The servers that wait for their copy on this host. Its pod is ready when there are none, so a
+/// disruption budget counts right without the operator.
+pub(super) fn waiting<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a str> {
+    let leaders =
+        hosts.leaders(|of, copy| own.copies.get(of).is_some_and(|it| it.group == copy.group));
+    let is_served = |server: &String| {
+        let Some(said) = leaders.get(server).and_then(|(_, it)| it.state.as_ref()) else {
+            return false;
+        };
+        let id = |host: &String| {
+            let copies = if *host == own.name { &own.copies } else { &hosts.0.get(host)?.copies };
+            Some(copies.get(server)?.state.as_ref()?.copy)
+        };
+        let complete = said.followers.iter().filter(|(host, standing)| {
+            **standing == Standing::Complete && id(host).is_some_and(|it| said.voters.contains(&it))
+        });
+        // With the leader two are three without this one.
+        complete.clone().count() >= 2 || complete.clone().any(|(host, _)| *host == own.name)
+    };
+    let missing = own.copies.iter().filter(|(server, copy)| !copy.acts() && !is_served(server));
+    missing.map(|(server, _)| server.as_str()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use handoff::{ClusterId, Incarnation};
+    use node_api::{CopyPorts, CopyState, Host};
+
+    use super::*;
+
+    /// A copy of `kv`, which leads where the hosts are given that keep up with it.
+    fn host(group: u64, complete: Option<&str>, answers: bool) -> Host {
+        let followers = complete.unwrap_or("").chars().map(|it| (it.into(), Standing::Complete));
+        let (leads, followers) = (complete.is_some(), followers.collect());
+        let copy = HostedCopy {
+            incarnation: Incarnation(1),
+            group: Some(group),
+            ports: CopyPorts { resp: 1, http: 2, peer: 3, copy: 4 },
+            wish: CopyWish::default(),
+            state: Some(CopyState { leads, followers, voters: vec![0], ..CopyState::default() }),
+        };
+        Host { address: ([10, 0, 0, 1], 0).into(), answers, copies: [("kv".into(), copy)].into() }
+    }
+
+    #[test]
+    fn a_pod_is_ready_when_no_server_waits_for_it() {
+        let copies = host(1, None, true).copies;
+        let own = HostState { generation: 0, cluster: ClusterId(1), name: "b".into(), copies };
+        for (other, is_ready) in [
+            (host(1, Some("b"), true), true),
+            (host(1, Some("c"), true), false),
+            (host(1, Some("cd"), true), true),
+            (host(1, Some("bc"), false), false),
+            (host(2, Some("bc"), true), false),
+        ] {
+            let followers = ["c", "d"].map(|name| (name.into(), host(1, None, true)));
+            let mut hosts = Hosts([("a".into(), other)].into_iter().chain(followers).collect());
+            assert_eq!(waiting(&own, &hosts).is_empty(), is_ready, "{hosts:?}");
+            let leader = hosts.0.get_mut("a").unwrap().copies.get_mut("kv").unwrap();
+            leader.state.as_mut().unwrap().voters = vec![7];
+            assert_eq!(waiting(&own, &hosts), ["kv"], "copies that do not vote count for nothing");
+        }
+    }
+
+    #[test]
+    fn a_copy_is_told_of_its_own_group_and_of_all_leaders() {
+        let all = [host(2, Some(""), true), host(2, None, false), host(1, None, true)];
+        let hosts = Hosts(["a", "b", "c"].map(String::from).into_iter().zip(all).collect());
+        let told = roster("kv", &hosts.0["a"].copies["kv"], &hosts);
+        assert_eq!(told.addresses, ["a", "b"].map(|it| (it.into(), "10.0.0.1:4".into())).into());
+        assert_eq!(told.peers, [("kv".into(), "10.0.0.1:3".into())].into());
+    }
+}

@@ -1,0 +1,162 @@
+//! Pure. What the pods have to do so that each server has its copies. Where they shall be, and when
+//! one may go, is up to [`rebalance::CopyGroup`].
+
+use crd::AcceptedLoss;
+use node_api::{CopyWish, HostOrder, HostTask, HostedCopy, Roster};
+use rebalance::{ClusterState, CopyStep, ServerRole};
+
+use super::{Group, Groups, policy};
+use crate::view::View;
+
+/// For the copies of one server, by host.
+type Tasks = Vec<(String, HostTask)>;
+
+impl Groups {
+    /// What is due. `draw` gives the id of a new group, as a rule a higher one than any before.
+    pub(crate) fn orders(
+        &mut self,
+        view: &View<'_>,
+        accepted: &[AcceptedLoss],
+        draw: impl Fn() -> u64,
+    ) -> Vec<HostOrder> {
+        let mut orders = Vec::new();
+        for server in self.servers() {
+            let known = self.hosts.copies_of(&server).filter_map(|(.., copy)| copy.group).max();
+            let found = || HostTask::Found(draw().max(known.unwrap_or(0).saturating_add(1)));
+            let mut tasks = Tasks::new();
+            match self.by_server.remove(&server) {
+                Some(group) if self.is_over(view, &server, &group) => {
+                    self.ended.insert((server.clone(), Some(group.id)));
+                }
+                Some(mut group) => {
+                    let is_accepted = |(_, name): &(String, _)| {
+                        accepted.iter().any(|it| it.server == server && it.incarnation == *name)
+                    };
+                    tasks = match group.loss(&server, &self.hosts).filter(is_accepted) {
+                        Some((last, _)) => vec![(last, found())],
+                        None => self.tend(view, &server, &mut group),
+                    };
+                    self.by_server.insert(server.clone(), group);
+                }
+                None if self.is_contested(view, &server) => continue,
+                None if self.may_found(view, &server) => tasks.push((server.clone(), found())),
+                None if view.cluster.spec.copies == 1 && self.n_copies_on(&server) == Some(0) => {
+                    tasks.push((server.clone(), HostTask::Dissolve));
+                }
+                None => {}
+            }
+            tasks.extend(self.leftovers(&server));
+            orders.extend(tasks.into_iter().filter_map(|(host, task)| {
+                let seen = self.hosts.answering(&host)?.copies.get(&server).map(|it| it.identity());
+                Some(HostOrder { host, server: server.clone(), seen, task })
+            }));
+        }
+        orders
+    }
+
+    /// Whether an only copy may be a backup, beside a majority that is about to elect its leader.
+    /// Of a group that was dissolved, one copy at most believes that it still votes.
+    fn is_contested(&self, view: &View<'_>, server: &str) -> bool {
+        let Some(only) = self.only_copy(server) else { return false };
+        let may_vote = |copy: &HostedCopy| {
+            (copy.group.is_some() && copy.incarnation == only.incarnation)
+                && copy.state.as_ref().is_none_or(|it| it.voters.contains(&it.copy))
+        };
+        let n_voters = self.hosts.copies_of(server).filter(|(.., copy)| may_vote(copy)).count();
+        n_voters + usize::from(!self.all_answer(view.cluster, view.facts)) >= 2
+    }
+
+    /// Whether a server without a group is to get one.
+    fn may_found(&self, view: &View<'_>, server: &str) -> bool {
+        let Some(own) = self.hosts.answering(server) else { return false };
+        let is_due =
+            view.cluster.spec.copies > 1 && (view.is_wanted(server) || view.is_listed(server));
+        is_due
+            && match own.copies.get(server) {
+                Some(copy) if copy.group.is_some() => false,
+                // Routers of an older release would not find it any more.
+                Some(only) if self.lists(server, only.incarnation) => {
+                    view.facts.images.len() <= 1
+                        || self.by_server.keys().any(|it| view.is_listed(it))
+                }
+                // Else its group may be on pods that are silent.
+                _ => self.is_unlisted(server) || self.all_answer(view.cluster, view.facts),
+            }
+    }
+
+    /// Whether a group holds no key, and will never get one.
+    fn is_over(&self, view: &View<'_>, server: &str, group: &Group) -> bool {
+        let is_leaderless = group.copies.leader().is_none();
+        let own = self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
+        let said: Option<Vec<_>> = own.map(|(.., copy)| copy.state.as_ref()).collect();
+        let said = said.filter(|_| is_leaderless && self.all_answer(view.cluster, view.facts));
+        let is_lost = said.is_some_and(|said| {
+            said.iter().all(|it| !it.has_data)
+                || self.is_unlisted(server) && group.copies.last_copy().is_some()
+        });
+        let has_left = self.is_unlisted(server)
+            && !view.is_wanted(server)
+            && view.is_heard()
+            && (view.server(server).is_some_and(|it| it.role == ServerRole::Retired)
+                || is_leaderless && view.ring.state == ClusterState::Converged);
+        is_lost || has_left
+    }
+
+    /// Takes a group a step towards where its copies shall be.
+    fn tend(&self, view: &View<'_>, server: &str, group: &mut Group) -> Tasks {
+        let (mut tasks, hosts) = (Tasks::new(), view.cluster.servers());
+        let is_own = |host: &str| {
+            let copy = self.hosts.answering(host)?.copies.get(server)?;
+            Some(copy.group == Some(group.id))
+        };
+        let policy = policy(view.cluster, &hosts, &self.sites);
+        // The only copy that is left would go with its volume.
+        let is_unsafe = policy.copies == 1 && view.is_claim_ending(server);
+        match if is_unsafe { None } else { group.copies.plan(policy, self.now) } {
+            Some(CopyStep::Remove(host)) => {
+                group.copies.removed(&host);
+                tasks.extend((is_own(&host) == Some(true)).then_some((host, HostTask::Discard)));
+            }
+            Some(CopyStep::Dissolve) if self.n_copies_on(server) == Some(1) => {
+                tasks.push((server.to_owned(), HostTask::Dissolve));
+            }
+            Some(CopyStep::Add(_) | CopyStep::Dissolve) | None => {}
+        }
+        if self.only_copy(server).is_some() {
+            tasks.push((server.to_owned(), HostTask::Discard));
+        }
+        let Roster { version, wanted, .. } = group.copies.roster();
+        // Also without a leader: after a power cut the others wait to hear of a lost volume.
+        for host in &wanted {
+            group.copies.added(host);
+            if is_own(host).is_none() && self.only_copy(host).is_none() {
+                tasks.push((host.clone(), HostTask::Join(group.incarnation, group.id)));
+            }
+        }
+        let rate = view.cluster.spec.rebalance.max_bytes_per_second;
+        let wish = CopyWish { version, wanted, max_bytes_per_second: rate.map(i64::unsigned_abs) };
+        let own = self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
+        let untold = own.filter(|(.., copy)| copy.wish != wish);
+        tasks.extend(untold.map(|(host, ..)| (host.clone(), HostTask::Wish(wish.clone()))));
+        tasks
+    }
+
+    /// Copies of former groups go once the keys of their server are known to be elsewhere.
+    fn leftovers(&self, server: &str) -> Tasks {
+        let group = self.by_server.get(server);
+        let acting = match group {
+            Some(group) => group.copies.leader().map(|_| group.incarnation),
+            None => self.only_copy(server).map(|only| only.incarnation),
+        };
+        let is_safe = self.is_unlisted(server) || acting.is_some_and(|it| self.lists(server, it));
+        let left = self.hosts.copies_of(server).filter(|(.., copy)| {
+            let is_former = copy.group.is_some() && copy.group != group.map(|group| group.id);
+            is_former && (is_safe || self.has_ended(server, copy))
+        });
+        left.map(|(host, ..)| (host.clone(), HostTask::Discard)).collect()
+    }
+
+    fn n_copies_on(&self, host: &str) -> Option<usize> {
+        Some(self.hosts.answering(host)?.copies.len())
+    }
+}

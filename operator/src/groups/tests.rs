@@ -1,0 +1,210 @@
+//! Pods and servers go by their numbers. The ring lists server N with the incarnation N.
+
+use crd::AcceptedLoss;
+use node_api::{CopyPorts, CopyState, CopyWish, Host, HostOrder, HostTask, Standing};
+use rebalance::ServerRole;
+
+use super::*;
+use crate::tests::{Case, at_rest, server};
+
+struct World {
+    case: Case,
+    hosts: Hosts,
+    groups: Groups,
+    accepted: Vec<AcceptedLoss>,
+    seconds: u64,
+}
+
+/// Three pods that answer and hold nothing, of a cluster that asks for three copies.
+fn empty() -> World {
+    let mut case = at_rest(3);
+    case.cluster.spec.copies = 3;
+    let host =
+        |last| Host { address: ([10, 0, 0, last], 1).into(), answers: true, copies: [].into() };
+    let hosts = Hosts((0..3).map(|number| (server(number.into()), host(number))).collect());
+    World { case, hosts, groups: Groups::default(), accepted: Vec::new(), seconds: 0 }
+}
+
+/// Each has a copy of each server, in group 5, and leads its own.
+fn complete() -> World {
+    let mut world = empty();
+    for (host, of) in (0..9).map(|number| (number / 3, number % 3)) {
+        world.hold(host, of, of.unsigned_abs().into(), Some(5));
+        world.state(host, of).leads = host == of;
+    }
+    world
+}
+
+impl World {
+    fn host(&mut self, host: i32) -> &mut Host {
+        self.hosts.0.get_mut(&server(host)).unwrap()
+    }
+
+    fn state(&mut self, host: i32, of: i32) -> &mut CopyState {
+        self.host(host).copies.get_mut(&server(of)).unwrap().state.as_mut().unwrap()
+    }
+
+    fn hold(&mut self, host: i32, of: i32, incarnation: u128, group: Option<u64>) {
+        let state = group.map(|_| CopyState {
+            copy: host.unsigned_abs().into(),
+            has_data: true,
+            voters: vec![0, 1, 2],
+            followers: (0..3).map(|number| (server(number), Standing::Complete)).collect(),
+            ..CopyState::default()
+        });
+        let (incarnation, ports) = (Incarnation(incarnation), CopyPorts::default());
+        let copy = HostedCopy { incarnation, group, ports, wish: CopyWish::default(), state };
+        self.host(host).copies.insert(server(of), copy);
+    }
+
+    /// The pod comes back with an empty volume, and makes a new server there.
+    fn lose_volume(&mut self, host: i32) {
+        self.host(host).copies.clear();
+        self.hold(host, host, 99, None);
+    }
+
+    /// The orders for the copies of a server but wishes, as `HOST TASK`.
+    fn orders(&mut self, of: i32) -> Vec<String> {
+        let (document, now) = (self.case.document.as_ref(), Duration::from_secs(self.seconds));
+        self.groups.learn(self.hosts.clone(), &self.case.facts, document, now);
+        let orders = self.case.view(|view| self.groups.orders(&view, &self.accepted, || 1));
+        let text = |HostOrder { host, task, .. }| match task {
+            HostTask::Wish(_) => None,
+            HostTask::Join(_, group) => Some(format!("{} Join({group})", &host[5..])),
+            task => Some(format!("{} {task:?}", &host[5..])),
+        };
+        orders.into_iter().filter(|it| it.server == server(of)).filter_map(text).collect()
+    }
+
+    fn address(&self, of: i32) -> Option<String> {
+        let mut all = self.groups.addresses(&self.case.cluster, &self.case.facts);
+        all.remove(&server(of)).map(|at| at.resp)
+    }
+
+    fn facts(&self) -> CopyFacts {
+        self.groups.facts(&self.case.cluster, &self.case.facts)
+    }
+}
+
+const NONE: [&str; 0] = [];
+
+#[test]
+fn one_copy_becomes_a_group_when_all_routers_would_find_it() {
+    let mut world = empty();
+    (0..3).for_each(|it| world.hold(it, it, it.unsigned_abs().into(), None));
+    world.case.facts.images = ["old", "new"].map(String::from).into();
+    assert_eq!(world.orders(0), NONE);
+    assert_eq!(world.address(0).unwrap(), "10.0.0.1:6400");
+    world.case.facts.images.remove("old");
+    assert_eq!(world.orders(0), ["0 Found(1)"]);
+    world.hold(0, 0, 0, Some(1));
+    world.hold(2, 2, 2, Some(1));
+    assert_eq!(world.orders(0), ["2 Join(1)"], "pod 1 is no host yet");
+}
+
+#[test]
+fn an_empty_volume_never_wins() {
+    for has_document in [true, false] {
+        let mut world = complete();
+        world.case.document = world.case.document.filter(|_| has_document);
+        world.lose_volume(0);
+        let all = world.hosts.clone();
+        world.hosts.0.retain(|name, _| name == "demo-0");
+        assert_eq!((world.orders(0), world.address(0)), (vec![], None), "the others are silent");
+        world.hosts = all;
+        assert_eq!(world.orders(0), ["0 Discard"]);
+        world.host(0).copies.clear();
+        world.state(2, 0).leads = true;
+        assert_eq!(world.orders(0), ["0 Join(5)"]);
+        assert_eq!(world.address(0).unwrap(), "10.0.0.2:0");
+    }
+}
+
+#[test]
+fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
+    let mut world = complete();
+    (world.host(0).answers, world.host(1).answers) = (false, false);
+    assert_eq!(world.orders(0), NONE);
+    let (last, incarnation) = world.facts().groups["demo-0"].loss.clone().unwrap();
+    assert_eq!(last, "demo-2");
+    world.accepted.push(AcceptedLoss { server: server(0), incarnation });
+    assert_eq!(world.orders(0), ["2 Found(6)"]);
+    world.state(2, 0).term += 1;
+    assert_eq!(world.orders(0), NONE, "the group has had a majority since");
+
+    world.hold(2, 0, 0, Some(6));
+    world.host(0).answers = true;
+    assert_eq!(world.orders(0), NONE, "the new group does not serve yet");
+    world.state(2, 0).leads = true;
+    assert_eq!(world.orders(0), ["0 Discard"]);
+}
+
+#[test]
+fn a_server_that_is_lost_everywhere_begins_anew_and_yields_to_its_data() {
+    let mut world = complete();
+    world.state(0, 0).leads = false;
+    (0..3).for_each(|host| world.state(host, 0).has_data = false);
+    world.host(2).answers = false;
+    assert_eq!(world.orders(0), NONE);
+    world.host(2).answers = true;
+    assert_eq!(world.orders(0), ["0 Discard", "1 Discard", "2 Discard"]);
+    world.state(1, 0).has_data = true;
+    assert_eq!(world.orders(0), NONE, "a disk was mounted just in time");
+    (0..3).for_each(|host| drop(world.host(host).copies.remove("demo-0")));
+    assert_eq!(world.orders(0), NONE);
+    assert_eq!(world.orders(0), ["0 Found(1)"]);
+
+    world.hold(0, 0, 99, Some(9));
+    world.state(0, 0).leads = true;
+    world.hold(1, 0, 0, Some(5));
+    assert_eq!(world.orders(0), ["2 Join(5)"], "a volume with the listed incarnation is back");
+}
+
+#[test]
+fn the_copies_of_a_server_go_once_it_has_retired() {
+    let mut world = complete();
+    world.case.run("demo-3", ServerRole::Leaving);
+    (0..3).for_each(|host| world.hold(host, 3, 3, Some(5)));
+    world.state(0, 3).leads = true;
+    assert_eq!(world.orders(3), NONE);
+    world.case.server("demo-3").role = ServerRole::Retired;
+    assert_eq!(world.orders(3), ["0 Discard", "1 Discard", "2 Discard"]);
+}
+
+#[test]
+fn a_pod_is_overdue_after_it_has_been_stuck_and_silent_with_one_claim() {
+    let mut world = complete();
+    world.case.pod("demo-1").is_stuck = true;
+    let steps =
+        [(0, true, "a"), (1, false, "a"), (600, false, "a"), (601, false, "a"), (602, false, "b")];
+    let overdue = steps.map(|(seconds, answers, claim)| {
+        (world.seconds, world.host(1).answers) = (seconds, answers);
+        world.case.claim("demo-1").uid = claim.into();
+        world.orders(1);
+        world.facts().overdue.len()
+    });
+    assert_eq!(overdue, [0, 0, 0, 1, 0]);
+}
+
+#[test]
+fn no_group_shrinks_to_a_volume_that_is_being_deleted() {
+    let mut world = complete();
+    world.orders(0);
+    world.case.cluster.spec.copies = 1;
+    world.case.claim("demo-0").is_terminating = true;
+    world.orders(0);
+    let wanted = |server: &str| world.facts().groups[server].wanted.len();
+    assert_eq!([wanted("demo-0"), wanted("demo-1")], [3, 1]);
+}
+
+#[test]
+fn a_backup_from_before_the_copies_has_no_majority_deleted() {
+    let mut world = complete();
+    world.hold(0, 0, 0, None);
+    assert_eq!(world.orders(0), NONE, "the others have no leader yet");
+    world.state(2, 0).voters = vec![0];
+    world.host(2).answers = false;
+    assert_eq!(world.orders(0), NONE, "a silent pod may have the second voter");
+    world.host(2).answers = true;
+    assert_eq!(world.orders(0), ["0 Found(6)", "1 Discard", "2 Discard"], "it was dissolved");
+}

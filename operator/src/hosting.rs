@@ -1,0 +1,102 @@
+//! Shell. The server pods of one cluster as hosts of copies: listened to, and given orders.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use handoff::ClusterId;
+use kube::runtime::reflector::ObjectRef;
+use node_api::{ClientError, HostOrder, HostTask, HostWatch, NodeClient, Secret};
+use ring::RingDocument;
+use shell::clock::{Clock as _, SystemClock, since_boot};
+use shell::rng::{OsRng, Rng as _};
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use crate::coordinator::tell;
+use crate::facts::Facts;
+use crate::groups::Groups;
+use crate::validate::ValidCluster;
+use crate::watches::Cluster;
+
+/// How long a look waits for a host.
+const MAX_WAIT: Duration = Duration::from_secs(2);
+/// News of hosts cause a look at most so often.
+const TELL_EVERY: Duration = Duration::from_millis(250);
+/// How a host says that its volume is in the way.
+const INSUFFICIENT_STORAGE: u16 = 507;
+
+/// See the module.
+pub(crate) struct Hosting {
+    pub(crate) groups: Groups,
+    /// See [`crate::facts::CopyFacts`].
+    pub(crate) moved: BTreeSet<(String, String)>,
+    pub(crate) refusals: Vec<String>,
+    /// What it was started with. With another one it has to be started anew.
+    settings: (ClusterId, Secret),
+    watch: HostWatch,
+    client: NodeClient,
+}
+
+impl Hosting {
+    /// Asks all pods once. Whenever any has news, it sends its cluster.
+    pub(crate) async fn start(
+        cluster: &ValidCluster,
+        facts: &Facts,
+        token: &Secret,
+        news: mpsc::Sender<ObjectRef<Cluster>>,
+    ) -> Self {
+        let (mut watch, pods) = (HostWatch::new(cluster.id, Some(token)), pods(facts));
+        watch.follow(&pods);
+        let mut said = watch.subscribe();
+        // Whoever takes longer counts as silent until it answers.
+        let _ = timeout(MAX_WAIT, said.wait_for(|said| said.0.len() == pods.len())).await.is_ok();
+        let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
+        tokio::spawn(tell(said, TELL_EVERY, object, news));
+        let client = NodeClient::new(MAX_WAIT).with_token(Some(token));
+        let (groups, moved, refusals) = Default::default();
+        Self { groups, moved, refusals, settings: (cluster.id, token.clone()), watch, client }
+    }
+
+    pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
+        self.settings == (cluster.id, token.clone())
+    }
+
+    /// Takes what the pods have said so far.
+    pub(crate) fn look(&mut self, facts: &Facts, document: Option<&RingDocument>) {
+        self.watch.follow(&pods(facts));
+        let hosts = self.watch.subscribe().borrow().clone();
+        self.groups.learn(hosts, facts, document, since_boot());
+        self.moved.retain(|(_, place)| facts.is_free(place));
+    }
+
+    /// Gives these orders. One that is not carried out is planned again.
+    pub(crate) async fn order(&mut self, facts: &Facts, orders: &[HostOrder]) {
+        let (pods, client) = (&pods(facts), &self.client);
+        let refusals = orders.iter().map(|order| async move {
+            let HostOrder { host, server, task, .. } = order;
+            match client.order(&pods.get(host)?.to_string(), order).await {
+                Ok(()) if matches!(task, HostTask::Wish(_)) => {}
+                Ok(()) => tracing::info!(host, server, ?task, "a copy is changed"),
+                Err(ClientError::Refused(it)) if it.status == INSUFFICIENT_STORAGE => {
+                    return Some(format!("the volume of {host}: {}", it.detail));
+                }
+                Err(error) => tracing::debug!(host, server, ?task, %error, "not carried out"),
+            }
+            None
+        });
+        self.refusals = join_all(refusals).await.into_iter().flatten().collect();
+    }
+}
+
+/// The id of a new group: the time, so that it is higher than those before, and some chance.
+pub(crate) fn draw_group() -> u64 {
+    const RANDOM_BITS: u32 = 20;
+    SystemClock::new().unix_ms() << RANDOM_BITS | OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)
+}
+
+fn pods(facts: &Facts) -> BTreeMap<String, SocketAddr> {
+    let all = facts.addresses().into_iter();
+    all.filter_map(|(name, at)| Some((name, at.http.parse().ok()?))).collect()
+}

@@ -1,0 +1,37 @@
+//! Shell. Where servers with several copies are reached. Their hosts say so, and neither the
+//! operator nor the API server is needed for it.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+
+use handoff::ClusterId;
+use node_api::{HostWatch, Hosts, Secret};
+use tokio::sync::watch;
+
+/// See the module. In a cluster that never had copies nobody is asked.
+pub(super) struct Leaders {
+    token: Option<Secret>,
+    watch: Option<(HostWatch, watch::Receiver<Hosts>)>,
+}
+
+impl Leaders {
+    pub(super) const fn new(token: Option<Secret>) -> Self {
+        Self { token, watch: None }
+    }
+
+    pub(super) fn follow(&mut self, cluster: ClusterId, hosts: &BTreeMap<String, SocketAddr>) {
+        let (watch, _) = self.watch.get_or_insert_with(|| {
+            let watch = HostWatch::new(cluster, self.token.as_ref());
+            let said = watch.subscribe();
+            (watch, said)
+        });
+        watch.follow(hosts);
+    }
+
+    /// Waits for news of any host.
+    pub(super) async fn next(&mut self) -> Option<Hosts> {
+        let (_, said) = self.watch.as_mut()?;
+        said.changed().await.ok()?;
+        Some(said.borrow_and_update().clone())
+    }
+}

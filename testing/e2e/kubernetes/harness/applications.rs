@@ -1,0 +1,98 @@
+//! Shell. Applications with redis-py, go-redis and Jedis, which connect as docs/kubernetes.md
+//! recommends. Each writes one new key after the other and reads it back, and prints `ok`,
+//! `error: …` or `wrong: …`. When its input ends it reads all of its keys once more.
+
+use std::io::{BufRead as _, BufReader};
+use std::process::{Child, Command, Stdio};
+use std::sync::mpsc::{Receiver, channel};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+
+use super::cluster::SETTLED_WITHIN;
+use super::settings::Settings;
+
+const COMMANDS: [(&str, &str, &[&str]); 3] = [
+    ("redis-py", "venv/bin/python", &["application.py"]),
+    ("go-redis", "application", &[]),
+    ("Jedis", "java", &["-XX:TieredStopAtLevel=1", "-cp", ".:target/dependency/*", "Application"]),
+];
+/// So many keys are sure to lie on all servers.
+const KEYS_A_LAP: usize = 60;
+
+/// All three, while they run.
+pub(crate) struct Applications(Vec<Application>);
+
+struct Application {
+    name: &'static str,
+    process: Child,
+    lines: Receiver<(Instant, String)>,
+    last_ok: Instant,
+}
+
+/// What they have met in some time.
+#[derive(Debug, Default)]
+pub(crate) struct Lap {
+    /// Of each, the longest time between two keys.
+    pub(crate) pauses: Vec<Duration>,
+    pub(crate) errors: Vec<String>,
+}
+
+impl Applications {
+    /// Starts them, and waits until they work.
+    pub(crate) fn start(settings: &Settings, host: &str, port: &str) -> anyhow::Result<Self> {
+        let start = |(name, program, arguments): (_, &str, &[&str])| {
+            let mut command = Command::new(settings.applications.join(program));
+            command.args(arguments).args([host, port]).current_dir(&settings.applications);
+            command.stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut process = command.spawn().context("`cargo xtask e2e` builds it")?;
+            let (output, (sender, lines)) = (process.stdout.take().context("output")?, channel());
+            let mut read = BufReader::new(output).lines().map_while(Result::ok);
+            std::thread::spawn(move || read.try_for_each(|it| sender.send((Instant::now(), it))));
+            Ok(Application { name, process, lines, last_ok: Instant::now() })
+        };
+        let mut all = Self(COMMANDS.into_iter().map(start).collect::<anyhow::Result<_>>()?);
+        all.lap()?;
+        Ok(all)
+    }
+
+    /// Waits until all servers answer each of them. Gives what happened since the last lap.
+    pub(crate) fn lap(&mut self) -> anyhow::Result<Lap> {
+        let (began, mut lap) = (Instant::now(), Lap::default());
+        for Application { name, lines, last_ok, .. } in &mut self.0 {
+            let (mut n_keys, mut longest) = (0, Duration::ZERO);
+            while n_keys < KEYS_A_LAP {
+                let next = lines.recv_timeout(SETTLED_WITHIN.saturating_sub(began.elapsed()));
+                match next.with_context(|| format!("{name} is stuck: {:?}", lap.errors.last()))? {
+                    (at, line) if line == "ok" => {
+                        longest = longest.max(at - std::mem::replace(last_ok, at));
+                        n_keys += usize::from(at > began);
+                    }
+                    (_, line) if line.starts_with("error") => {
+                        lap.errors.push(format!("{name} {line}"));
+                    }
+                    (_, line) => bail!("{name} {line}"),
+                }
+            }
+            lap.pauses.push(longest);
+        }
+        Ok(lap)
+    }
+
+    /// Requires that each still finds all that it has written.
+    pub(crate) fn finish(mut self) -> anyhow::Result<()> {
+        self.0.iter_mut().for_each(|application| application.process.stdin = None);
+        for Application { name, process, lines, .. } in &mut self.0 {
+            let wrong = lines.iter().find(|(_, line)| line.starts_with("wrong"));
+            ensure!(wrong.is_none() && process.wait()?.success(), "{name}: {wrong:?}");
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Application {
+    fn drop(&mut self) {
+        // It may have ended.
+        let _ = self.process.kill().and_then(|()| self.process.wait());
+    }
+}

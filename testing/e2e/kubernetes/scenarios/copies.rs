@@ -1,0 +1,118 @@
+//! Shell. Clusters with three copies on bad days and under planned work. Applications say what
+//! users notice, and a load judges every read.
+
+mod machines;
+mod planned;
+mod volumes;
+
+use std::time::Duration;
+
+use anyhow::ensure;
+use e2e::history::unix_ms;
+use e2e::outage::Victim;
+use serde_json::{Value, json};
+
+use super::drain::node_of;
+use crate::harness::applications::{Applications, Lap};
+use crate::harness::cluster::{Cluster, SETTLED_WITHIN};
+use crate::harness::load::{self, Load};
+use crate::harness::namespace::Namespace;
+use crate::harness::{nodes, operator};
+
+/// A cluster with clients.
+struct Stage {
+    cluster: Cluster,
+    applications: Applications,
+    load: Load,
+    /// The node of the operator, on which all clients come in.
+    quiet: String,
+    /// `address:port` of the routers there.
+    address: String,
+    servers: usize,
+    /// When the last lap ended.
+    since_ms: u64,
+    /// Of a long run: goals that were missed.
+    missed: Vec<String>,
+}
+
+/// Three servers with three copies.
+fn spec(namespace: &Namespace) -> Value {
+    let mut storage = json!({ "size": "20Gi" });
+    if namespace.settings.own_cluster && !namespace.settings.is_long {
+        storage["class"] = json!("memory");
+    }
+    let router = json!({ "replicas": 3, "service": { "type": "NodePort" } });
+    json!({ "replicas": 3, "copies": 3, "storage": storage, "router": router })
+}
+
+impl Stage {
+    fn start(namespace: &Namespace, spec: &Value) -> anyhow::Result<Self> {
+        let (settings, cluster) = (namespace.settings, Cluster::start(namespace, "demo", spec)?);
+        cluster.wait_routers()?;
+        let quiet = node_of(&operator::wait_ready(settings)?).to_owned();
+        let service = cluster.kubectl.get(&["service", "demo"])?;
+        let port = service["spec"]["ports"][0]["nodePort"].to_string();
+        let host = nodes::address(settings, &quiet)?;
+        let pace = load::Settings { keys: 3_000, rate: 300, ..load::Settings::default() };
+        let load = Load::start(&cluster, pace, Some(&quiet))?;
+        let applications = Applications::start(settings, &host, &port)?;
+        let (address, since_ms, missed) = (format!("{host}:{port}"), unix_ms(), Vec::new());
+        Ok(Self { cluster, applications, load, quiet, address, servers: 3, since_ms, missed })
+    }
+
+    /// Asks for four servers in the place of three, or the other way round.
+    fn rescale(&mut self) -> anyhow::Result<()> {
+        self.servers = if self.servers == 3 { 4 } else { 3 };
+        self.cluster.scale(self.servers)
+    }
+
+    /// Waits until all is as specified.
+    fn settle(&self) -> anyhow::Result<Value> {
+        self.cluster.wait_routers()?;
+        self.cluster.wait_settled(self.servers)
+    }
+
+    /// The same, with each server's copies on three machines.
+    fn settle_apart(&self) -> anyhow::Result<Value> {
+        self.cluster.wait_condition("Spread", "True", SETTLED_WITHIN)?;
+        self.settle()
+    }
+
+    /// Requires that all keys are answered again, after something that may have failed requests.
+    fn survive(&mut self, what: &str, goal: Duration) -> anyhow::Result<()> {
+        self.lap(what, Victim::Everything, goal).map(drop)
+    }
+
+    /// Requires that no application has seen an error. The load does not connect again by itself
+    /// where a router ends.
+    fn notice_nothing(&mut self, what: &str, goal: Duration) -> anyhow::Result<()> {
+        let errors = self.lap(what, Victim::Router, goal)?;
+        ensure!(errors.is_empty(), "{what}: {errors:#?}");
+        Ok(())
+    }
+
+    fn lap(&mut self, what: &str, victim: Victim, goal: Duration) -> anyhow::Result<Vec<String>> {
+        let Lap { pauses, errors } = self.applications.lap()?;
+        self.load.note_outage(victim, std::mem::replace(&mut self.since_ms, unix_ms()));
+        let told = format!("{what}: longest pauses {pauses:.2?}, {} errors", errors.len());
+        println!("    {told}");
+        if self.cluster.settings.is_long && pauses.iter().any(|pause| *pause > goal) {
+            self.missed.push(format!("{told}; the goal is {goal:?}"));
+        }
+        Ok(errors)
+    }
+
+    fn require_event(&self, reason: &str) -> anyhow::Result<()> {
+        let events = self.cluster.events()?;
+        ensure!(events.iter().any(|event| event.starts_with(reason)), "no {reason}: {events:#?}");
+        Ok(())
+    }
+
+    /// Requires that nothing was lost or stale.
+    fn finish(self) -> anyhow::Result<()> {
+        self.applications.finish()?;
+        self.load.finish()?;
+        ensure!(self.missed.is_empty(), "{:#?}", self.missed);
+        Ok(())
+    }
+}

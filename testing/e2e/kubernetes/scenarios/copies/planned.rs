@@ -1,0 +1,129 @@
+//! Shell. Planned work: drains, updates, changes of the number of copies, and upgrades.
+
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use e2e::random::Random;
+use e2e::resp::Client;
+use serde_json::json;
+
+use super::{Stage, spec};
+use crate::harness::namespace::{scenario, scenario_alone};
+use crate::harness::undo::Undo;
+use crate::harness::{nodes, operator};
+use crate::scenarios::image_roll::wait_image;
+
+const HANDOVER: Duration = Duration::from_millis(500);
+const COPIED_WITHIN: Duration = Duration::from_secs(900);
+const BALLAST_VALUE_BYTES: usize = 250_000;
+
+#[test]
+fn drains_and_updates_cost_no_request() -> anyhow::Result<()> {
+    scenario_alone("copies-drains", |namespace| {
+        let (settings, nodes) = (namespace.settings, nodes::names(namespace.settings)?);
+        if nodes.len() < 3 {
+            println!("    skipped: three copies are apart on three nodes");
+            return Ok(());
+        }
+        let mut stage = Stage::start(namespace, &spec(namespace))?;
+        for (number, node) in nodes.iter().enumerate() {
+            if number > 0 {
+                stage.rescale()?;
+            }
+            // A volume that cannot follow waits for its node.
+            drop(nodes::drain(settings, node)?);
+            stage.notice_nothing("a drain", HANDOVER)?;
+        }
+        let node = json!({ "maxClients": 5_000, "resources": { "requests": { "cpu": "50m" } } });
+        stage.cluster.patch_spec(&json!({ "image": settings.next_image, "node": node }))?;
+        wait_image(&stage.cluster, &settings.next_image)?;
+        stage.settle_apart()?;
+        stage.notice_nothing("a rolling update", HANDOVER)?;
+        let pod = stage.cluster.pod("demo-1")?;
+        stage.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
+        stage.cluster.wait_replaced(&pod)?;
+        stage.notice_nothing("a deleted pod", HANDOVER)?;
+        stage.finish()
+    })
+}
+
+#[test]
+fn one_copy_becomes_three_and_one_again() -> anyhow::Result<()> {
+    scenario("copies-change", |namespace| {
+        let mut spec = spec(namespace);
+        spec["copies"] = json!(1);
+        let mut stage = Stage::start(namespace, &spec)?;
+        let n_bytes = if namespace.settings.is_long { 5_000_000_000 } else { 30_000_000 };
+        ballast(&stage, n_bytes, true)?;
+        stage.notice_nothing("data is written", Duration::MAX)?;
+        let first = stage.cluster.pod("demo-0")?["metadata"]["uid"].clone();
+        change_copies(&mut stage, 3)?;
+        let refusal = format!("{:#}", stage.cluster.scale(2).expect_err("too few"));
+        ensure!(refusal.contains("three copies need three servers"), "{refusal}");
+        let path = format!("/api/v1/namespaces/{}/pods/demo-0:6401/proxy/metrics", namespace.name);
+        // Elsewhere the NetworkPolicy keeps the API server out.
+        if namespace.settings.own_cluster {
+            let metrics = namespace.kubectl.raw(&path)?;
+            ensure!(metrics.contains("ringkv_copy_leads{server=\"demo-2\"} "), "{metrics}");
+        }
+        // Then the only copy that stays has to take the leadership back.
+        stage.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
+        change_copies(&mut stage, 1)?;
+        ensure!(stage.cluster.pod("demo-0")?["metadata"]["uid"] == first, "a pod was restarted");
+        ballast(&stage, n_bytes, false)?;
+        stage.finish()
+    })
+}
+
+#[test]
+fn the_first_release_is_upgraded_and_gets_copies() -> anyhow::Result<()> {
+    scenario_alone("copies-upgrade", |namespace| {
+        let settings = namespace.settings;
+        let Some((image, chart)) = &settings.first_release else {
+            println!("    skipped: `cargo xtask e2e --long` builds the first release");
+            return Ok(());
+        };
+        let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
+        let _back = Undo::new("another operator runs", move || upgrade(&settings.image));
+        operator::upgrade(settings, chart, image)?;
+        let mut spec = spec(namespace);
+        spec.as_object_mut().expect("a map").remove("copies");
+        let mut stage = Stage::start(namespace, &spec)?;
+        wait_image(&stage.cluster, image)?;
+        upgrade(&settings.image)?;
+        wait_image(&stage.cluster, &settings.image)?;
+        stage.settle()?;
+        stage.survive("an upgrade with one copy", Duration::MAX)?;
+        change_copies(&mut stage, 3)?;
+        upgrade(&settings.next_image)?;
+        wait_image(&stage.cluster, &settings.next_image)?;
+        stage.settle()?;
+        stage.notice_nothing("an upgrade with three copies", HANDOVER)?;
+        stage.finish()
+    })
+}
+
+fn change_copies(stage: &mut Stage, copies: u8) -> anyhow::Result<()> {
+    let (began, all) = (Instant::now(), format!("{copies}/{copies}"));
+    stage.cluster.patch_spec(&json!({ "copies": copies }))?;
+    stage.cluster.wait(&all, COPIED_WITHIN, |resource| resource["status"]["copies"] == all)?;
+    stage.settle()?;
+    stage.notice_nothing(&format!("{all} copies after {:.1?}", began.elapsed()), Duration::MAX)
+}
+
+/// Writes so many bytes that do not compress, or requires that they are there.
+fn ballast(stage: &Stage, n_bytes: usize, writes: bool) -> anyhow::Result<()> {
+    e2e::scenario(async {
+        let (mut client, mut random) = (Client::connect(&stage.address).await?, Random::new(1));
+        let letters = (0..BALLAST_VALUE_BYTES).map(|_| char::from(b'0' + random.below(75) as u8));
+        let noise: String = letters.collect();
+        for number in 0..n_bytes / BALLAST_VALUE_BYTES {
+            let value = format!("{number}{noise}");
+            match writes {
+                true => client.require(&format!("SET ballast:{number} {value}"), "OK").await?,
+                false => ensure!(client.words(&format!("GET ballast:{number}")).await? == value),
+            }
+        }
+        Ok(())
+    })
+}

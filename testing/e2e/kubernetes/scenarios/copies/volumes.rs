@@ -1,0 +1,78 @@
+//! Shell. Volumes, pods and whole clusters that go.
+
+use std::time::Duration;
+
+use anyhow::Context;
+use serde_json::json;
+
+use super::{Stage, spec};
+use crate::harness::cluster::{Cluster, SETTLED_WITHIN, condition};
+use crate::harness::namespace::scenario;
+use crate::harness::{pod, wait};
+
+/// Deletes these pods together with their claims.
+fn lose_volumes(cluster: &Cluster, pods: &[&str]) -> anyhow::Result<()> {
+    let objects = pods.iter().flat_map(|pod| [format!("pvc/data-{pod}"), format!("pod/{pod}")]);
+    let objects: Vec<String> = objects.collect();
+    let words = ["delete", "--ignore-not-found"].into_iter().chain(objects.iter().map(|it| &**it));
+    cluster.kubectl.run(&words.collect::<Vec<_>>()).map(drop)
+}
+
+#[test]
+fn a_lost_volume_and_the_death_of_all_pods_lose_nothing() -> anyhow::Result<()> {
+    scenario("copies-volumes", |namespace| {
+        let mut stage = Stage::start(namespace, &spec(namespace))?;
+        let (cluster, before) = (stage.cluster.clone(), stage.cluster.pod("demo-0")?);
+        lose_volumes(&cluster, &["demo-0"])?;
+        cluster.wait_replaced(&before)?;
+        stage.settle()?;
+        stage.notice_nothing("a claim is deleted with its pod", Duration::MAX)?;
+
+        stage.rescale()?;
+        for found in cluster.pods("node")?.values().chain(cluster.pods("router")?.values()) {
+            pod::kill_processes(found["metadata"]["uid"].as_str().context("a UID")?);
+        }
+        let all = "--selector=ringkv.dev/cluster";
+        cluster.kubectl.run(&["delete", "pods", all, "--grace-period=1"])?;
+        stage.settle()?;
+        stage.survive("all pods are killed", Duration::MAX)?;
+        stage.finish()
+    })
+}
+
+#[test]
+fn a_deleted_cluster_comes_back_and_so_does_its_last_copy() -> anyhow::Result<()> {
+    scenario("copies-again", |namespace| {
+        let mut spec = spec(namespace);
+        (spec["router"], spec["durability"]) = (json!({ "replicas": 1 }), json!("EverySec"));
+        let cluster = Cluster::start(namespace, "demo", &spec)?;
+        let keys: String = (0..100).map(|number| format!(" key-{number} {number}")).collect();
+        cluster.require_answers(&[(&format!("MSET{keys}"), "OK")])?;
+        let require_keys = || cluster.require_answers(&[("DBSIZE", "100"), ("GET key-7", "7")]);
+        cluster.delete()?;
+        namespace.kubectl.run(&["delete", "pvc", "data-demo-1"])?;
+        wait::until("the pods go", SETTLED_WITHIN, || {
+            namespace.kubectl.list(&["pods"])?.is_empty().then_some(()).context("some are left")
+        })?;
+        Cluster::start(namespace, "demo", &spec)?;
+        require_keys()?;
+
+        lose_volumes(&cluster, &["demo-0", "demo-2"])?;
+        wait::until("each loss is accepted as the condition says", SETTLED_WITHIN, || {
+            let resource = cluster.get()?;
+            let told = condition(&resource, "Available").and_then(|it| it["message"].as_str());
+            let told = told.unwrap_or_default();
+            let command = told.split_once("kubectl ").and_then(|(_, it)| it.split(';').next());
+            if let Some(command) = command {
+                cluster.kubectl.run(&command.split(' ').collect::<Vec<_>>())?;
+            }
+            let is_accepted =
+                resource["metadata"]["annotations"]["ringkv.dev/accept-data-loss"].is_string();
+            (is_accepted && resource["status"]["copies"] == "3/3")
+                .then_some(())
+                .context(told.to_owned())
+        })?;
+        cluster.wait_settled(3)?;
+        require_keys()
+    })
+}
