@@ -72,8 +72,13 @@ pub(crate) fn remove() -> anyhow::Result<()> {
     Ok(())
 }
 
+/// What a pod sends to an address that nobody has here, as that of a deleted Service, must not take
+/// the machine's default route.
 fn forward_rules() -> [String; 2] {
-    [format!("FORWARD -i {BRIDGE} -j ACCEPT"), format!("FORWARD -o {BRIDGE} -j ACCEPT")]
+    [
+        format!("FORWARD -i {BRIDGE} -o {BRIDGE} -j ACCEPT"),
+        format!("FORWARD -i {BRIDGE} ! -o {BRIDGE} -j DROP"),
+    ]
 }
 
 fn namespaces() -> Vec<String> {
