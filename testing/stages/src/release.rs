@@ -51,8 +51,8 @@ pub fn tests(options: Options, which: &[&str]) -> Command {
 
 /// Adds the flags of a release build to a command of cargo.
 pub fn release(command: &mut Command) -> &mut Command {
-    // Symbols for whoever reads a panic; the rest would only make images large.
-    statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_STRIP", "debuginfo"))
+    // Symbols for whoever reads a panic; the rest would only make builds slow and images large.
+    statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG", "false"))
 }
 
 fn statically(command: &mut Command) -> &mut Command {
