@@ -13,7 +13,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::network::Party;
-use crate::process::{Process, Signal, children_of, send, wait_gone};
+use crate::process::{Process, Signal, children_of, freeze, send, wait_gone};
 use crate::resp::Client;
 use crate::status::{Handoff, Status};
 use crate::{http, wait};
@@ -260,15 +260,16 @@ impl LocalCluster {
 
     /// Kills whatever runs; the processes that the supervisor had started.
     fn kill_at_once(&mut self) -> Vec<Process> {
-        let children = self.processes().unwrap_or_default();
-        if let Some(mut supervisor) = self.supervisor.take() {
-            // What cannot be killed has ended already.
-            let _ = supervisor.kill();
-            for child in &children {
-                let _ = send(child.id, Signal::KILL);
-            }
-            let _ = supervisor.wait();
+        let Some(mut supervisor) = self.supervisor.take() else { return Vec::new() };
+        // It goes last, as the others end in order once it is gone. Meanwhile it starts nothing.
+        // What takes no signal has ended already.
+        let _ = freeze(supervisor.id());
+        let children = children_of(supervisor.id());
+        for child in &children {
+            let _ = send(child.id, Signal::KILL);
         }
+        let _ = supervisor.kill();
+        let _ = supervisor.wait();
         children
     }
 
