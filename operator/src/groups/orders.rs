@@ -122,7 +122,12 @@ impl Groups {
             }
             Some(CopyStep::Add(_) | CopyStep::Dissolve) | None => {}
         }
-        if self.only_copy(server).is_some() {
+        let own = || self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
+        let with_data = own().filter(|(.., it)| it.state.as_ref().is_some_and(|it| it.has_data));
+        // Until a ring document tells, a single copy may be the one that is outdated.
+        let prevails =
+            self.listed.is_some() || group.copies.leader().is_some() || with_data.count() > 1;
+        if prevails && self.only_copy(server).is_some() {
             tasks.push((server.to_owned(), HostTask::Discard));
         }
         let Roster { version, wanted, .. } = group.copies.roster();
@@ -135,8 +140,7 @@ impl Groups {
         }
         let rate = view.cluster.spec.rebalance.max_bytes_per_second;
         let wish = CopyWish { version, wanted, max_bytes_per_second: rate.map(i64::unsigned_abs) };
-        let own = self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
-        let untold = own.filter(|(.., copy)| copy.wish != wish);
+        let untold = own().filter(|(.., copy)| copy.wish != wish);
         tasks.extend(untold.map(|(host, ..)| (host.clone(), HostTask::Wish(wish.clone()))));
         tasks
     }

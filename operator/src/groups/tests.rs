@@ -121,6 +121,25 @@ fn an_empty_volume_never_wins() {
 }
 
 #[test]
+fn a_restored_cluster_sets_no_server_aside_for_a_single_copy_unless_a_person_says_so() {
+    let mut world = empty();
+    world.case.document = None;
+    world.hold(0, 0, 7, None);
+    world.hold(2, 0, 0, Some(5));
+    assert_eq!(world.orders(0), ["1 Join(5)"]);
+    world.hold(1, 0, 0, Some(5));
+    world.state(1, 0).has_data = false;
+    assert_eq!(world.orders(0), NONE);
+
+    let (_, incarnation) = world.facts().groups["demo-0"].loss.clone().unwrap();
+    world.accepted.push(AcceptedLoss { server: server(0), incarnation });
+    assert_eq!(world.orders(0), ["2 Found(6)"]);
+    world.hold(2, 0, 0, Some(6));
+    world.state(2, 0).leads = true;
+    assert_eq!(world.orders(0), ["0 Discard"]);
+}
+
+#[test]
 fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
     let mut world = complete();
     (world.host(0).answers, world.host(1).answers) = (false, false);
