@@ -46,10 +46,11 @@ impl fmt::Display for Outcome {
 /// Builds a tier's programs, with the bugs to choose from.
 pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
     println!("\n==> build of {tier}");
-    let Tier::Unit(directory) = tier else {
+    let (directory, _) = tier.parts();
+    if let Tier::Search(_) = tier {
         run_to_end(&mut model(Options::default()))?;
-        return Ok(vec![release::program("model")]);
-    };
+        return Ok(vec![release::program(directory)]);
+    }
     let mut command = unit_tests(Options::default());
     command.args(["--no-run", "--message-format", "json"]);
     let messages = run_to_end(&mut command)?;
@@ -84,9 +85,7 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
         let output = tempfile::tempfile().context("cannot make a file")?;
         let into = || output.try_clone().map(Stdio::from);
         let mut command = Command::new(program);
-        if let Tier::Search(scenario) = tier {
-            command.arg(scenario);
-        }
+        command.arg(tier.parts().1);
         // What a planted bug fails with is not to be remembered among the sources.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");

@@ -7,10 +7,20 @@ use planted::Bug;
 /// Tests that fail where they catch a bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
-    /// The unit tests of the crate in the directory of that name.
+    /// The unit tests of the crate in the directory of that name, or of one of its modules.
     Unit(&'static str),
     /// A scenario of `testing/model`, exhausted or until something does not hold.
     Search(&'static str),
+}
+
+impl Tier {
+    /// The directory of its crate, and what selects it among all that the programs there can run.
+    pub(crate) fn parts(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
+            Self::Search(scenario) => ("model", scenario),
+        }
+    }
 }
 
 impl fmt::Display for Tier {
@@ -31,23 +41,23 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         Bug::GrantOfOtherRing => &[Unit("handoff"), Search("change-after-loss")],
         Bug::RequestForOtherVolume => &[Unit("handoff"), Search("late-receive")],
         Bug::FenceOnlyFirstNode => &[Unit("rebalance")],
-        Bug::AckBeforeFsync | Bug::DelNotTransferred => &[Unit("kvnode"), Search("stream")],
-        Bug::DeltaNewestByArrival => &[Unit("kvnode"), Search("overtaken")],
-        Bug::TargetServesOnFirstBatch | Bug::DropWritesDuringCopy | Bug::TtlLostInTransfer => {
-            &[Unit("kvnode")]
-        }
-        Bug::ExecIgnoresWatch
+        Bug::AckBeforeFsync => &[Unit("kvnode::store::tests::crash"), Search("stream")],
+        Bug::DelNotTransferred => &[Unit("kvnode::executor"), Search("stream")],
+        Bug::DeltaNewestByArrival => &[Unit("kvnode::store::tests::heads"), Search("overtaken")],
+        Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
+        Bug::DropWritesDuringCopy
+        | Bug::ExecIgnoresWatch
         | Bug::ExecChecksFirstCommand
         | Bug::ScriptChecksFirstKey
         | Bug::ServeMovingTags
         | Bug::WritesApart
-        | Bug::ServeWithoutLease
-        | Bug::AnswerBeforeCommit
+        | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
+        Bug::AnswerBeforeCommit
         | Bug::TailCountsAtStart
         | Bug::FillSkipsLastWrites
         | Bug::ClockLimitNotInLog
         | Bug::UncommittedInTables
-        | Bug::EmptiedCopyKeepsName => &[Unit("kvnode")],
+        | Bug::EmptiedCopyKeepsName => &[Unit("kvnode::store::tests::copied")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
         Bug::ReadWithoutLease
         | Bug::LeaseFromAnswer
