@@ -41,7 +41,7 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         Bug::GrantOfOtherRing => &[Unit("handoff"), Search("change-after-loss")],
         Bug::RequestForOtherVolume => &[Unit("handoff"), Search("late-receive")],
         Bug::FenceOnlyFirstNode => &[Unit("rebalance")],
-        Bug::AckBeforeFsync => &[Unit("kvnode::store::tests::crash"), Search("stream")],
+        Bug::AckBeforeFsync => &[Unit("kvnode::store::tests::pipeline"), Search("stream")],
         Bug::DelNotTransferred => &[Unit("kvnode::executor"), Search("stream")],
         Bug::DeltaNewestByArrival => &[Unit("kvnode::store::tests::heads"), Search("overtaken")],
         Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],

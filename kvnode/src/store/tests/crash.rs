@@ -5,8 +5,15 @@ use proptest::prelude::*;
 use super::*;
 
 /// Writes batches of (key, value or removal), crashes while they are on their way, and finds the
-/// state after one of the batches that were not known to be safe yet.
-fn check(durability: Durability, batches: &[Vec<(u8, bool)>], sync_each: usize, n_kept: usize) {
+/// state after one of the batches that were not known to be safe yet. At least `n_answered` of them
+/// are released by then.
+fn check(
+    durability: Durability,
+    batches: &[Vec<(u8, bool)>],
+    sync_each: usize,
+    n_answered: usize,
+    n_kept: usize,
+) {
     let (engine, store) = new_memory_store(durability);
     let mut writer = store.writer().unwrap();
     let (mut model, mut states) = (Model::new(), vec![Model::new()]);
@@ -32,6 +39,7 @@ fn check(durability: Durability, batches: &[Vec<(u8, bool)>], sync_each: usize, 
             store.request_sync();
         }
     }
+    wait_for(n_answered.min(batches.len()) as BatchNo, store.released_watch());
     let (released, durable) = (store.released(), store.durable());
     let safe = if durability == Durability::Always { released } else { durable };
     let store = memory_store(&engine.after_crash(n_kept), durability);
@@ -50,9 +58,10 @@ proptest! {
         batches in prop::collection::vec(prop::collection::vec(any::<(u8, bool)>(), 1..6), 1..20),
         always: bool,
         sync_each in 1_usize..9,
+        n_answered in 0_usize..20,
         n_kept in 0_usize..9,
     ) {
         let durability = if always { Durability::Always } else { Durability::EverySec };
-        check(durability, &batches, sync_each, n_kept);
+        check(durability, &batches, sync_each, n_answered, n_kept);
     }
 }
