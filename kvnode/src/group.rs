@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use shell::clock::SystemClock;
 use shell::exit;
-use shell::net::TcpListener;
+use shell::net::StreamListener;
 use shell::signal::Shutdown;
 use tokio::sync::mpsc;
 
@@ -52,7 +52,7 @@ pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, 
         Member::start(disk, copies, Arc::clone(&links), inbox, api.clone(), ending.clone());
     let mut member = member.map_err(|error| RunError::ended("copy", &error))?;
     let (engine, runtime, stop) = (member.engine(), app::runtime()?, ending.stop.clone());
-    let listener = runtime.block_on(async { TcpListener::from_std(listener) });
+    let listener = runtime.block_on(async { StreamListener::from_std(listener) });
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
     runtime.spawn(roster_file::keep(dir, api.roster.subscribe()));
     // The member is never dropped: the server would take that for a failure of its disk.

@@ -13,7 +13,7 @@ mod system;
 #[cfg(not(feature = "simulation"))]
 mod unix;
 
-pub use accept::{Acceptor, BoundedListener, Refusals, close};
+pub use accept::{Accept, Acceptor, BoundedListener, Refusals, close};
 #[cfg(feature = "simulation")]
 pub use simulated::{
     Listening, OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream, connect, listen,

@@ -10,7 +10,7 @@ use copies::{CopyId, Message, MessageType};
 use node_api::{Access, Secret};
 use parking_lot::Mutex;
 use shell::blocking::{self, Interrupted};
-use shell::net::{BoundedListener, TcpListener, connect};
+use shell::net::{BoundedListener, StreamListener, connect_near};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
@@ -111,8 +111,9 @@ impl Links {
 
     /// Connects to the copy of a host.
     pub(super) async fn greet(&self, host: &str, address: &str) -> Result<(Link, CopyId), Broken> {
-        let stream = timeout(MAX_SILENCE, connect(address)).await.map_err(|_| Broken::Silent)?;
-        let mut link = Link::new(stream.map_err(LinkError::from)?);
+        let stream =
+            timeout(MAX_SILENCE, connect_near(address)).await.map_err(|_| Broken::Silent)?;
+        let mut link = Link::near(stream.map_err(LinkError::from)?);
         let meant = Seat { group: self.seat.group, host: host.to_owned() };
         link.send(Frame::Greeting(meant, self.access.token.clone()).encode());
         match next(&mut link, MAX_SILENCE).await? {
@@ -147,11 +148,11 @@ impl Links {
     }
 
     /// Hears what other copies say.
-    pub(super) async fn listen(self: Arc<Self>, listener: TcpListener) {
+    pub(super) async fn listen(self: Arc<Self>, listener: StreamListener) {
         let mut listener = BoundedListener::new(listener, "copies", MAX_CONNECTIONS);
         loop {
             let (stream, slot) = listener.accept().await;
-            let (links, mut link) = (Arc::clone(&self), Link::new(stream));
+            let (links, mut link) = (Arc::clone(&self), Link::near(stream));
             tokio::spawn(async move {
                 if let Err(error) = links.hear(&mut link).await {
                     tracing::debug!(%error, "a connection of another copy ended");

@@ -7,8 +7,8 @@
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use shell::net::{OwnedReadHalf, OwnedWriteHalf, TcpStream};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use shell::net::{Stream, TcpStream};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
 use super::wire::{LENGTH_BYTES, MAX_FRAME_BYTES, MAX_SHORT_FRAME_BYTES, WireError, frame_len};
@@ -28,9 +28,8 @@ pub(crate) enum LinkError {
 }
 
 /// Both directions of a connection.
-#[derive(Debug)]
 pub(crate) struct Link {
-    from: OwnedReadHalf,
+    from: Box<dyn AsyncRead + Send + Sync + Unpin>,
     buffer: BytesMut,
     max_frame_bytes: usize,
     to: mpsc::UnboundedSender<Bytes>,
@@ -38,7 +37,20 @@ pub(crate) struct Link {
 
 impl Link {
     pub(crate) fn new(stream: TcpStream) -> Self {
-        let (from, into) = stream.into_split();
+        Self::of_halves(stream.into_split())
+    }
+
+    /// Over the shortest way that there is.
+    pub(crate) fn near(stream: Stream) -> Self {
+        Self::of_halves(tokio::io::split(stream))
+    }
+
+    fn of_halves<R, W>((from, into): (R, W)) -> Self
+    where
+        R: AsyncRead + Send + Sync + Unpin + 'static,
+        W: AsyncWrite + Send + Unpin + 'static,
+    {
+        let from = Box::new(from);
         let (to, frames) = mpsc::unbounded_channel();
         tokio::spawn(write(into, frames));
         Self { from, buffer: BytesMut::new(), max_frame_bytes: MAX_SHORT_FRAME_BYTES, to }
@@ -94,7 +106,7 @@ impl Link {
 }
 
 /// Ends when the link is dropped and everything is written, or the peer is gone.
-async fn write(mut into: OwnedWriteHalf, mut frames: mpsc::UnboundedReceiver<Bytes>) {
+async fn write(mut into: impl AsyncWrite + Unpin, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     while let Some(frame) = frames.recv().await {
         if let Err(error) = into.write_all(&frame).await {
             tracing::debug!(%error, "a peer connection ended");

@@ -1,7 +1,10 @@
 //! Shell. Taking connections, come what may; and turning away those that are too many.
 
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -10,7 +13,6 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-use super::{TcpListener, TcpStream};
 use crate::seldom::Seldom;
 
 /// Pause after a failure that is not of one connection, as when there are no files left.
@@ -51,9 +53,35 @@ fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset)
 }
 
+/// A listener of any kind.
+pub trait Accept {
+    /// Its kind of connection.
+    type Stream;
+
+    /// The next connection, if there is one, and where it comes from.
+    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>>;
+}
+
+impl Accept for super::TcpListener {
+    type Stream = super::TcpStream;
+
+    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>> {
+        self.poll_accept(cx)
+    }
+}
+
+#[cfg(not(feature = "simulation"))]
+impl Accept for super::StreamListener {
+    type Stream = super::Stream;
+
+    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>> {
+        self.poll_accept(cx)
+    }
+}
+
 /// Takes connections, a bounded number at a time. One more is closed.
-pub struct BoundedListener {
-    listener: TcpListener,
+pub struct BoundedListener<L> {
+    listener: L,
     kind: &'static str,
     max_connections: usize,
     slots: Arc<Semaphore>,
@@ -61,18 +89,18 @@ pub struct BoundedListener {
     refusals: Seldom,
 }
 
-impl BoundedListener {
+impl<L: Accept> BoundedListener<L> {
     /// `kind` names the connections in the log.
-    pub fn new(listener: TcpListener, kind: &'static str, max_connections: usize) -> Self {
+    pub fn new(listener: L, kind: &'static str, max_connections: usize) -> Self {
         let slots = Arc::new(Semaphore::new(max_connections));
         let (acceptor, refusals) = (Acceptor::default(), Seldom::default());
         Self { listener, kind, max_connections, slots, acceptor, refusals }
     }
 
     /// The next connection, and its place, which is free again once that is dropped.
-    pub async fn accept(&mut self) -> (TcpStream, OwnedSemaphorePermit) {
+    pub async fn accept(&mut self) -> (L::Stream, OwnedSemaphorePermit) {
         loop {
-            let accepted = self.listener.accept().await;
+            let accepted = poll_fn(|cx| self.listener.poll_next(cx)).await;
             let Some((stream, _)) = self.acceptor.check(accepted).await else { continue };
             if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
                 return (stream, slot);
