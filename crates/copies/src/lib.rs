@@ -11,6 +11,7 @@ mod id;
 mod lease;
 mod members;
 mod message;
+mod pacing;
 mod proposals;
 mod server_copy;
 mod succession;

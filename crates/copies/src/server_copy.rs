@@ -10,6 +10,7 @@ use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, Storage};
 
 use crate::followers::{Follower, Followers};
 use crate::lease::Lease;
+use crate::pacing::{MAX_UNANSWERED, Pacing};
 use crate::timing::{
     CAMPAIGN_TICKS, CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_HASTE, TICK,
 };
@@ -19,8 +20,6 @@ use crate::{CopyId, members};
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 /// Bytes of entries that are applied at once, at least one entry.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
-/// Messages with entries that another copy has not answered.
-const MAX_UNANSWERED: usize = 32;
 
 /// The disk of a copy: tables, which hold what entries up to some index have changed, the log from
 /// there on, and for whom the copy has voted. As [`Storage`] it gives the members of the group as
@@ -88,6 +87,7 @@ pub struct ServerCopy<L: Log> {
     /// Both begin anew each time that this copy does not lead.
     lease: Lease,
     followers: Followers,
+    pacing: Pacing,
 }
 
 /// A write that is under way, with what has to wait for it.
@@ -120,8 +120,8 @@ impl<L: Log> ServerCopy<L> {
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
         let node = RawNode::new(&config, log, &logger)?;
-        let (lease, followers) = Default::default();
-        let mut copy = Self { node, started: now, ticked: now, lease, followers };
+        let (lease, followers, pacing) = Default::default();
+        let mut copy = Self { node, started: now, ticked: now, lease, followers, pacing };
         copy.choose_timeout();
         // Only then it knows who belongs to the group.
         let mut committed = Vec::new();
@@ -268,6 +268,7 @@ impl<L: Log> ServerCopy<L> {
         let _ = self.node.step(message);
         if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) {
             self.followers.heard(from, &self.node.raft, now);
+            self.pacing.heard(from, &self.node.raft);
         }
         self.choose_timeout();
         Ok(())
@@ -377,6 +378,17 @@ impl<L: Log> ServerCopy<L> {
             self.lease.confirm(number, read.index, now);
         }
         Ok((messages, committed))
+    }
+
+    /// Which of these messages, and of earlier ones, are to be sent now. Entries may wait for a
+    /// copy that commits do not need: until [`ServerCopy::next_due`].
+    pub fn pace(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
+        self.pacing.pass(messages, now)
+    }
+
+    /// When [`ServerCopy::pace`] has more to send.
+    pub fn next_due(&self) -> Option<Duration> {
+        self.pacing.next_due()
     }
 
     /// A copy that forgot a change at a restart would ask the wrong ones for their votes. So it is

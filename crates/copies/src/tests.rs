@@ -5,6 +5,7 @@ mod group;
 mod host;
 mod lease;
 mod members;
+mod pacing;
 mod succession;
 mod votes;
 mod world;

@@ -21,6 +21,10 @@ pub(crate) const HEARTBEAT_TICKS: u32 = 4;
 pub(crate) const CONFIRM_EACH: Duration = Duration::from_millis(200);
 /// How long a confirmed leader answers without asking again.
 pub(crate) const LEASE: Duration = Duration::from_millis(800);
+/// How often a copy gets entries that are committed without it.
+pub(crate) const PACE: Duration = Duration::from_millis(50);
+/// It gets them sooner where the other copy has not confirmed them for so long.
+pub(crate) const HEDGE: Duration = Duration::from_millis(4);
 /// A copy is complete while it has all that was committed so long ago.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
 /// For so long the copy on a server's own host has to be complete before it leads again.

@@ -57,7 +57,7 @@ impl Group {
     }
 
     /// Delivers what they have to say; whether that was anything.
-    fn talk(&mut self) -> bool {
+    pub(super) fn talk(&mut self) -> bool {
         let ids: Vec<_> = self.copies.keys().copied().collect();
         let messages: Vec<_> = ids.into_iter().flat_map(|id| self.said_by(id)).collect();
         let any = !messages.is_empty();
@@ -72,7 +72,7 @@ impl Group {
             messages.extend(sent);
             messages.extend(copy.end_write(writing, self.now).unwrap().0);
         }
-        messages
+        copy.pace(messages, self.now)
     }
 
     pub(super) fn deliver(&mut self, messages: Vec<Message>) {

@@ -140,10 +140,10 @@ impl Process {
     }
 
     /// Begins to write, if there is anything. Gives what is sent at once.
-    pub(super) fn begin_write(&mut self) -> Vec<Message> {
-        let Some((writing, messages)) = self.copy.begin_write() else { return Vec::new() };
-        self.writing = Some(writing);
-        messages
+    pub(super) fn begin_write(&mut self, now: Duration) -> Vec<Message> {
+        let (writing, messages) = self.copy.begin_write().unzip();
+        self.writing = writing.or(self.writing.take());
+        self.copy.pace(messages.unwrap_or_default(), now)
     }
 
     /// The disk has done its work.
@@ -157,7 +157,7 @@ impl Process {
         for entry in &committed {
             self.apply(entry, &mut answers);
         }
-        (messages, answers)
+        (self.copy.pace(messages, now), answers)
     }
 
     fn apply(&mut self, entry: &Entry, answers: &mut Vec<(Asked, Answer)>) {

@@ -222,7 +222,7 @@ impl World {
         let (now, life) = (self.hosts[host].clock(self.now), self.hosts[host].life);
         let Some(process) = &mut self.hosts[host].process else { return };
         let answers = process.answer(now);
-        let messages = process.begin_write();
+        let messages = process.begin_write(now);
         let (asks, writes) = (process.leads() && !messages.is_empty(), process.is_writing());
         if writes {
             let is_slow = self.now < FAULTS_END && self.random.once_in(300);

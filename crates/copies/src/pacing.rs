@@ -1,0 +1,123 @@
+//! Pure. A commit needs the leader and one other copy. While entries follow each other closely, the
+//! quicker copy gets each at once. The other gets many together, and syncs once for all of them.
+//!
+//! To the library that is a slow network, so nothing but speed depends on it
+//! (docs/adr/0020-pacing-the-third-copy.md).
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use raft::eraftpb::{Message, MessageType};
+use raft::{Raft, Storage};
+
+use crate::CopyId;
+use crate::timing::{HEDGE, PACE};
+
+/// Messages with entries that another copy has not answered.
+pub(crate) const MAX_UNANSWERED: usize = 32;
+/// So many entries do not wait for more. The library takes them for sent, and would soon pause.
+pub(crate) const MAX_HELD: usize = MAX_UNANSWERED / 2;
+/// Nor do entries of so many bytes.
+pub(crate) const MAX_HELD_BYTES: usize = 256 << 10;
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Pacing {
+    /// The copy that was the first to confirm the newest entry. `None` where each may be needed.
+    quickest: Option<CopyId>,
+    outboxes: BTreeMap<CopyId, Outbox>,
+}
+
+#[derive(Debug, Default)]
+struct Outbox {
+    held: Option<Held>,
+    /// [`PACE`] after the last entries were sent.
+    rests_until: Duration,
+}
+
+#[derive(Debug)]
+struct Held {
+    append: Message,
+    n_bytes: usize,
+    /// Since when some of its entries wait for the quickest copy to confirm them.
+    unconfirmed_since: Option<Duration>,
+}
+
+impl Pacing {
+    /// This copy has answered the leader.
+    pub(crate) fn heard<L: Storage>(&mut self, id: CopyId, raft: &Raft<L>) {
+        let matched = |id| raft.prs().get(id).map(|progress| progress.matched);
+        if raft.prs().iter().len() != 3 || !raft.prs().conf().learners().is_empty() {
+            self.quickest = None;
+        } else if matched(id) > self.quickest.and_then(matched) {
+            self.quickest = Some(id);
+        }
+        let confirmed = self.quickest.and_then(matched);
+        for held in self.outboxes.values_mut().filter_map(|outbox| outbox.held.as_mut()) {
+            held.unconfirmed_since.take_if(|_| confirmed >= Some(last_index(&held.append)));
+        }
+    }
+
+    /// What is sent now, of these messages and of those that were held. A copy gets them in order.
+    pub(crate) fn pass(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
+        let mut sent = Vec::new();
+        for message in messages {
+            let can_wait = message.msg_type == MessageType::MsgAppend
+                && !message.entries.is_empty()
+                && self.quickest.is_some_and(|quickest| quickest != message.to);
+            if can_wait {
+                sent.extend(self.outboxes.entry(message.to).or_default().hold(message, now));
+            } else {
+                sent.extend(self.outboxes.get_mut(&message.to).and_then(|it| it.take(now)));
+                sent.push(message);
+            }
+        }
+        self.outboxes.retain(|_, outbox| {
+            if outbox.due().is_some_and(|due| due <= now) {
+                sent.extend(outbox.take(now));
+            }
+            now < outbox.rests_until
+        });
+        sent
+    }
+
+    /// When the next of the held messages is to be sent.
+    pub(crate) fn next_due(&self) -> Option<Duration> {
+        self.outboxes.values().filter_map(Outbox::due).min()
+    }
+}
+
+impl Outbox {
+    /// Gives what was held before, where these entries do not follow on it.
+    fn hold(&mut self, append: Message, now: Duration) -> Option<Message> {
+        let n_bytes = append.entries.iter().map(|entry| entry.data.len()).sum();
+        let end = |held: &Held| (held.append.term, last_index(&held.append));
+        let Some(held) = self.held.as_mut().filter(|held| end(held) == (append.term, append.index))
+        else {
+            let before = self.held.replace(Held { append, n_bytes, unconfirmed_since: Some(now) });
+            return before.map(|before| before.append);
+        };
+        held.append.commit = append.commit;
+        held.append.entries.extend(append.entries);
+        held.n_bytes += n_bytes;
+        held.unconfirmed_since.get_or_insert(now);
+        None
+    }
+
+    fn due(&self) -> Option<Duration> {
+        let held = self.held.as_ref()?;
+        let is_full = held.append.entries.len() >= MAX_HELD || held.n_bytes >= MAX_HELD_BYTES;
+        let overdue = held.unconfirmed_since.map_or(Duration::MAX, |since| since + HEDGE);
+        Some(if is_full { Duration::ZERO } else { self.rests_until.min(overdue) })
+    }
+
+    fn take(&mut self, now: Duration) -> Option<Message> {
+        let held = self.held.take()?;
+        self.rests_until = now + PACE;
+        Some(held.append)
+    }
+}
+
+fn last_index(append: &Message) -> u64 {
+    append.index + append.entries.len() as u64
+}
