@@ -106,7 +106,9 @@ pub(crate) fn on_own_thread(
     work: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
     let thread = std::thread::Builder::new().name(name.to_owned());
-    thread.spawn(move || runtime.block_on(work)).map(drop).map_err(RunError::Start)
+    // As a task: what `block_on` runs by itself has its turn only after a look at all sockets.
+    let task = runtime.spawn(work);
+    thread.spawn(move || runtime.block_on(task)).map(drop).map_err(RunError::Start)
 }
 
 /// Serves with a directory that is open, until `stop` says so. Everything is on disk then.

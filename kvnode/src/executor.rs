@@ -38,7 +38,7 @@ use crate::Access;
 use crate::command::connection::Session;
 use crate::command::{self, Context, Failure, Keyspace, Piece, Reply};
 use crate::metrics::Metrics;
-use crate::store::{BatchNo, HybridClock, Lease, RecordKey, Writer};
+use crate::store::{BatchNo, HybridClock, Lease, Patience, RecordKey, Writer};
 use doubt::InDoubt;
 use keys::collect_keys;
 use script::ScriptRunner;
@@ -425,8 +425,8 @@ impl Executor {
     }
 
     /// Closes the open batch, if there is anything in it; see [`Writer::seal`].
-    pub(crate) fn seal(&mut self) -> Option<BatchNo> {
-        self.writer.seal()
+    pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
+        self.writer.seal_with(patience)
     }
 
     pub(crate) fn released(&self) -> BatchNo {

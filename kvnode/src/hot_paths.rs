@@ -21,7 +21,9 @@ use crate::executor::{
     Verdict,
 };
 use crate::metrics::Metrics;
-use crate::store::{Durability, HybridClock, MemoryEngine, RecordKey, Store, StoreConfig};
+use crate::store::{
+    Durability, HybridClock, MemoryEngine, Patience, RecordKey, Store, StoreConfig,
+};
 use crate::transfer::{LENGTH_BYTES, ToTarget};
 
 /// A server of the ring owns about as many ranges.
@@ -82,7 +84,7 @@ impl Node {
 
     /// Closes the open batch, which is committed at once.
     pub fn seal(&mut self) {
-        self.executor.seal();
+        self.executor.seal(Patience::None);
     }
 }
 

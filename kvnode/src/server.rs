@@ -2,6 +2,7 @@
 
 mod connection;
 mod data_thread;
+mod lone_writer;
 mod output;
 mod walk;
 
@@ -24,8 +25,10 @@ use crate::command::connection::Session;
 use crate::config::Config;
 use crate::executor::{ControlRequest, Executor};
 use crate::metrics::Metrics;
+use crate::store::Patience;
 use connection::Connection;
 use data_thread::DataThread;
+use lone_writer::LoneWriter;
 
 /// Connections that are taken at the end though they were not yet accepted.
 const MAX_WAITING: usize = 1_024;
@@ -67,19 +70,26 @@ impl DataServer {
     fn run(self) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         // As a task: what a `LocalSet` runs by itself is polled whenever any of its tasks is.
-        let task = async { tokio::task::spawn_local(self.serve()).await? };
+        let task =
+            async { tokio::task::spawn_local(self.serve_with(Some(LoneWriter::default()))).await? };
         runtime.block_on(LocalSet::new().run_until(task))
     }
 
     /// Serves until it is drained and nobody can send requests any more. Then every write is handed
     /// to the store. Must be where local tasks can be spawned.
     pub(crate) async fn serve(self) -> io::Result<()> {
+        self.serve_with(None).await
+    }
+
+    /// Only a thread that serves nobody else may wait for the fsync of a lone writer.
+    async fn serve_with(self, lone_writer: Option<LoneWriter>) -> io::Result<()> {
         let Self { listener, executor, requests, config, metrics, drain, on_drained } = self;
         listener.set_nonblocking(true)?;
         let listener = StreamListener::from_std(listener)?;
         let thread = Rc::new(DataThread::new(executor, config, metrics, drain));
         let sealing = Rc::clone(&thread);
-        let sealing = tokio::task::spawn_local(async move { sealing.seal_each_tick().await });
+        let sealing =
+            tokio::task::spawn_local(async move { sealing.seal_each_tick(lone_writer).await });
         let answering = tokio::task::spawn_local(answer_requests(Rc::clone(&thread), requests));
         accept(&thread, listener).await;
         on_drained();
@@ -87,7 +97,7 @@ impl DataServer {
         sealing.abort();
         // It is gone then, and with it all that it had of the store.
         let _ = sealing.await;
-        thread.executor.borrow_mut().seal();
+        thread.executor.borrow_mut().seal(Patience::None);
         Ok(())
     }
 }

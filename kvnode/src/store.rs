@@ -6,6 +6,7 @@
 
 mod apply;
 mod clock;
+mod commit_queue;
 mod config;
 mod copied;
 mod count;
@@ -40,7 +41,7 @@ use ring::RingRange;
 
 pub use config::{Durability, StoreConfig};
 pub use copied::Seat;
-pub use engine::{Engine, MemoryEngine};
+pub use engine::{Engine, MemoryEngine, OnCommit};
 pub use lease::Lease;
 pub use record::{Kind, Record, RecordKey};
 
@@ -54,6 +55,7 @@ pub(crate) use engine::{Piece, Staging};
 pub(crate) use error::{OpenError, StoreError, fatal};
 pub(crate) use meta::Fact;
 pub(crate) use op::Op;
+pub(crate) use pipeline::Patience;
 pub(crate) use record::{MAX_KEY_BYTES, RecordHead};
 pub(crate) use sweep::{Due, Sweeper};
 #[cfg(test)]

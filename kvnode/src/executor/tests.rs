@@ -143,7 +143,7 @@ impl Bench {
 
     /// Seals, and waits until everything is released.
     fn settle(&mut self) {
-        let batch = self.executor.seal();
+        let batch = self.executor.seal(Patience::None);
         self.store.sync().expect("synced");
         while batch.is_some_and(|batch| batch > self.executor.released()) {
             std::thread::yield_now();

@@ -4,9 +4,10 @@
 //! It writes on its own thread. While the disk stands still, so does it: then others go on without
 //! it, as if the whole host had failed.
 
+use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::sync::mpsc::SyncSender;
+use std::task::Poll;
 use std::time::Duration;
 
 use copies::{
@@ -15,8 +16,7 @@ use copies::{
 };
 use shell::clock::since_boot;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
-use tokio::task::yield_now;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use tokio_util::sync::CancellationToken;
 
 use super::fill::Fill;
@@ -26,7 +26,7 @@ use super::status::Status;
 use super::wire::{Frame, Report};
 use crate::admin::CopyApi;
 use crate::config::CopiesConfig;
-use crate::store::{CopiedEngine, CopyDisk, Proposal};
+use crate::store::{CopiedEngine, CopyDisk, OnCommit, Proposal};
 
 /// Ticks between two looks at the disk, each with a report to the other copies; and two audits.
 const REPORT_TICKS: u64 = 5;
@@ -65,7 +65,7 @@ pub(super) struct Member {
     uses_leases: bool,
     engine: Arc<CopiedEngine>,
     proposals: UnboundedReceiver<Proposal>,
-    waiting: Proposals<SyncSender<()>>,
+    waiting: Proposals<OnCommit>,
     links: Arc<Links>,
     events: UnboundedReceiver<Event>,
     peers: Peers,
@@ -131,7 +131,11 @@ impl Member {
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         roster.mark_changed();
         while self.role != Role::Ended {
+            let due = self.copy.next_due();
+            let is_due =
+                async { sleep(due.unwrap_or_default().saturating_sub(since_boot())).await };
             tokio::select! {
+                () = is_due, if due.is_some() => self.send(Vec::new()),
                 Some(event) = self.events.recv() => self.take(event)?,
                 Some(Proposal { entry, done }) = self.proposals.recv() => {
                     self.waiting.push(self.copy.propose(entry), done);
@@ -382,14 +386,14 @@ impl Member {
                 *self.links.no_room.lock() = None;
                 if self.copy.leads() {
                     // The other copies get them now, and write at the same time.
-                    yield_now().await;
+                    let_links_send().await;
                 }
             }
             let (messages, committed) = self.copy.end_write(writing, since_boot())?;
             self.send(messages);
             if !committed.is_empty() && !self.copy.leads() {
                 // The leader waits for the answer, not for the memtable.
-                yield_now().await;
+                let_links_send().await;
             }
             self.apply(&committed)?;
         }
@@ -401,14 +405,12 @@ impl Member {
         let members = self.copy.members_after(committed);
         self.copy.log().apply(committed, members).map_err(io::Error::other)?;
         self.api.metrics.entries.inc_by(committed.len() as u64);
-        for done in committed.iter().filter_map(|entry| self.waiting.release(entry)) {
-            // Who proposed it waits for this alone.
-            let _ = done.send(());
-        }
+        committed.iter().filter_map(|entry| self.waiting.release(entry)).for_each(|done| done());
         Ok(())
     }
 
-    fn send(&self, messages: Vec<Message>) {
+    fn send(&mut self, messages: Vec<Message>) {
+        let messages = self.copy.pace(messages, since_boot());
         for message in messages.into_iter().filter(|message| self.allows(message)) {
             match (self.peers.get(message.to), message.msg_type) {
                 (Some(met), MessageType::MsgSnapshot) => {
@@ -436,4 +438,17 @@ impl Member {
         let (trouble, now) = (trouble.or(waits), since_boot());
         self.status.publish(&self.api, &mut self.copy, &self.peers, acts, trouble, now);
     }
+}
+
+/// Goes behind the tasks that are ready. Unlike tokio's `yield_now` that takes no system call.
+async fn let_links_send() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }

@@ -11,10 +11,11 @@ use shell::open_files::{self, Purpose};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
+use super::lone_writer::LoneWriter;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
-use crate::store::{BatchNo, Durability};
+use crate::store::{BatchNo, Durability, Patience};
 
 /// See the module.
 pub(super) struct DataThread {
@@ -65,7 +66,7 @@ impl DataThread {
     }
 
     /// Seals a batch whenever one was asked for. Runs until it is dropped.
-    pub(super) async fn seal_each_tick(&self) {
+    pub(super) async fn seal_each_tick(&self, mut lone_writer: Option<LoneWriter>) {
         let mut released = self.released.clone();
         let mut sealed: VecDeque<(BatchNo, Instant)> = VecDeque::new();
         loop {
@@ -73,7 +74,10 @@ impl DataThread {
                 () = self.to_seal.notified() => {
                     self.is_sealing.set(false);
                     let now = Instant::now();
-                    if let Some(batch) = self.executor.borrow_mut().seal() {
+                    let patience = lone_writer.as_mut().map_or(Patience::None, |lone_writer| {
+                        lone_writer.patience(self.metrics.total_commands())
+                    });
+                    if let Some(batch) = self.executor.borrow_mut().seal(patience) {
                         self.metrics.batches.inc();
                         sealed.push_back((batch, now));
                     }
@@ -89,7 +93,9 @@ impl DataThread {
                 && batch <= released
             {
                 sealed.pop_front();
-                self.metrics.commit_seconds.observe(since.elapsed().as_secs_f64());
+                let took = since.elapsed();
+                self.metrics.commit_seconds.observe(took.as_secs_f64());
+                lone_writer.iter_mut().for_each(|lone_writer| lone_writer.released(took));
             }
         }
     }

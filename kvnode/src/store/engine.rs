@@ -90,6 +90,9 @@ impl Change {
 /// Entries of a table in key order: what was there when the scan was begun, as it was or newer.
 pub(super) type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
 
+/// Called when a commit is done, on any thread. It must not wait.
+pub type OnCommit = Box<dyn FnOnce() + Send>;
+
 /// A sorted store with atomic batches, a journal, and fsync. What is not said of one has no limits
 /// and no faults.
 pub trait Engine: Send + Sync {
@@ -103,10 +106,21 @@ pub trait Engine: Send + Sync {
     /// of the process. With `sync` they are on disk before they are visible.
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError>;
 
+    /// The same, but it does not wait for other copies. No other commit may begin until it is
+    /// `done`, which is never where it fails.
+    fn begin_commit(
+        &self,
+        changes: &[Change],
+        sync: bool,
+        done: OnCommit,
+    ) -> Result<(), StoreError> {
+        self.commit(changes, sync).map(|()| done())
+    }
+
     /// Everything committed before is on disk after. Commits go on meanwhile.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Whether a commit without `sync` would wait for nothing but a write to the page cache.
+    /// Whether [`Engine::begin_commit`] would wait for nothing but the write of its own changes.
     fn is_calm(&self) -> bool {
         true
     }

@@ -1,12 +1,11 @@
 //! Shell. How batches reach the engine: in order, without the data thread waiting for a disk.
 //!
-//! Committer threads do every fsync, and the commits that could wait for one. `Always`: all queued
-//! batches become one commit with one fsync, by one thread. `EverySec`: the data thread commits by
-//! itself where nothing can make it wait, else it leaves the batch to a committer. There are two:
-//! one may be in the sync of each second, or in one that was asked for. Lock order: `commits`, then
-//! `queue`.
+//! The data thread commits a batch by itself where nothing can make it wait: with `EverySec`, or
+//! where the copy thread does the rest. Committer threads take the other batches, and do every
+//! fsync that the data thread has no [`Patience`] for. `Always`: all queued batches become one
+//! commit with one fsync, by one thread. `EverySec` has two: one may be in the sync of each second,
+//! or in one that was asked for. Lock order: `commits`, then `queue`.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -16,42 +15,26 @@ use planted::Bug;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::commit_queue::{Commit, Queue, Sealed};
 use super::disk_watch::DiskWatch;
 use super::engine::{Change, Engine, ReadFailures};
 use super::error::StoreError;
-use super::group_commit::GroupCommit;
 use super::lease::Lease;
 use super::records::Records;
-use super::{BatchNo, Durability, OnFailure, Op, StoreConfig};
+use super::{BatchNo, Durability, OnFailure, StoreConfig};
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// Between two attempts to commit on a volume that is full.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
-/// How much one merged commit holds, at least one batch.
-const MAX_MERGED_BYTES: usize = 8 << 20;
 
-/// A batch that takes no more writes; no key stands twice in it.
-#[derive(Clone)]
-pub(super) struct Sealed {
-    pub(super) no: BatchNo,
-    pub(super) ops: Arc<Vec<Op>>,
-    pub(super) n_bytes: usize,
-}
-
-#[derive(Default)]
-struct Queue {
-    batches: VecDeque<Sealed>,
-    group: Option<GroupCommit>,
-    /// When the oldest unsynced commit must be on disk.
-    sync_at: Option<Instant>,
-    /// A thread is in a sync; the next one begins after it.
-    is_syncing: bool,
-    /// Syncs asked for and syncs done, counted.
-    n_wanted: u64,
-    n_done: u64,
-    stops: bool,
-    failed: Option<String>,
+/// How long the data thread may wait for a batch that it seals.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Patience {
+    /// For a write to the page cache.
+    None,
+    /// For its fsync as well.
+    OneFsync,
 }
 
 /// What store, writer and committer threads share.
@@ -65,7 +48,7 @@ pub(crate) struct Pipeline {
     /// Committers [`Pipeline::run`]. Else who asks for a sync does it, and [`Pipeline::step`] the
     /// rest.
     has_threads: bool,
-    /// Held by whoever commits.
+    /// Held by whoever commits, or begins a commit: see [`Pipeline::lock_commits`].
     commits: Mutex<()>,
     queue: Mutex<Queue>,
     work: Condvar,
@@ -111,11 +94,6 @@ impl Pipeline {
         self.released_no.load(Ordering::Acquire)
     }
 
-    fn release(&self, no: BatchNo) {
-        self.released_no.store(no, Ordering::Release);
-        raise(&self.released, no);
-    }
-
     /// Batches of the writer up to this one are on disk.
     pub(crate) fn durable(&self) -> BatchNo {
         *self.durable.borrow()
@@ -159,36 +137,52 @@ impl Pipeline {
     }
 
     /// Takes a sealed batch of the writer; it is committed now or soon.
-    pub(super) fn submit(&self, batch: Sealed) {
+    pub(super) fn submit(self: &Arc<Self>, batch: Sealed, patience: Patience) {
         self.disk.writes(batch.n_bytes);
-        if self.durability == Durability::EverySec {
-            match self.commit_at_once(&batch) {
-                Ok(true) => return,
-                Ok(false) => {}
-                Err(error) => return self.fail(&error),
-            }
-        }
         let mut queue = self.queue.lock();
         queue.batches.push_back(batch);
-        if queue.waits_for_group(Instant::now()).is_none() {
+        if queue.is_committing || queue.waits_for_group(Instant::now()).is_some() {
+            return;
+        }
+        let waits_for_disk = self.durability == Durability::Always && self.lease.is_none();
+        if queue.batches.len() == 1
+            && (!waits_for_disk || patience == Patience::OneFsync)
+            && self.engine.is_calm()
+            && let Some(_commits) = self.commits.try_lock()
+            && let Some((commit, batches)) = self.take_batches(&mut queue)
+        {
+            drop(queue);
+            self.begin_commit(commit, batches);
+        } else {
             self.work.notify_one();
         }
     }
 
-    /// Commits where no other thread and no background work can make it wait.
-    fn commit_at_once(&self, batch: &Sealed) -> Result<bool, StoreError> {
-        let Some(_commits) = self.commits.try_lock() else { return Ok(false) };
-        if !self.queue.lock().batches.is_empty() || !self.engine.is_calm() {
-            return Ok(false);
-        }
-        self.mark_unsynced();
-        match self.engine.commit(&self.records.changes(&*batch.ops), false) {
+    fn begin_commit(self: &Arc<Self>, commit: Commit, batches: Vec<Sealed>) {
+        let pipeline = Arc::clone(self);
+        let done = Box::new(move || pipeline.committed(commit));
+        match self.engine.begin_commit(&self.changes(&batches), self.syncs(), done) {
+            Ok(()) => {}
             // A committer waits for it.
-            Err(error) if error.is_no_space() => return Ok(false),
-            committed => committed?,
+            Err(error) if error.is_no_space() => {
+                let mut queue = self.queue.lock();
+                (queue.batches, queue.is_committing) = (batches.into(), false);
+                self.work.notify_one();
+            }
+            Err(error) => self.fail(&error),
         }
-        self.release(batch.no);
-        Ok(true)
+    }
+
+    /// Whether each commit of batches has its fsync.
+    fn syncs(&self) -> bool {
+        self.durability == Durability::Always && !planted::is(Bug::AckBeforeFsync)
+    }
+
+    /// Waits until nobody else commits, and a commit that the data thread has begun is done.
+    fn lock_commits(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
+        let (commits, mut queue) = (self.commits.lock(), self.queue.lock());
+        self.done.wait_while(&mut queue, |queue| queue.is_committing && queue.failed.is_none());
+        queue.check().map(|()| commits)
     }
 
     /// Commits, once there is space on the volume.
@@ -213,13 +207,13 @@ impl Pipeline {
         &self,
         decide: impl FnOnce(&Records) -> Result<Vec<Change>, StoreError>,
     ) -> Result<(), StoreError> {
-        let commits = self.commits.lock();
+        let commits = self.lock_commits()?;
         let changes = decide(&self.records)?;
         if changes.is_empty() {
             return Ok(());
         }
         self.disk.writes(changes.iter().map(Change::n_bytes).sum());
-        self.mark_unsynced();
+        self.mark_unsynced(&mut self.queue.lock());
         let committed = self.commit_changes(&changes, false);
         // Else who commits piece by piece has it again before others wake up.
         MutexGuard::unlock_fair(commits);
@@ -240,7 +234,7 @@ impl Pipeline {
         self.work.notify_one();
         let waits = |queue: &mut Queue| queue.failed.is_none() && queue.n_done < ticket;
         self.done.wait_while(&mut queue, waits);
-        queue.failed.clone().map_or(Ok(()), |message| Err(StoreError::Stopped(message)))
+        queue.check()
     }
 
     /// Asks for a sync soon; [`Pipeline::durable_watch`] tells when.
@@ -278,7 +272,7 @@ impl Pipeline {
                 Some(rest) => {
                     self.work.wait_for(&mut queue, rest);
                 }
-                None if queue.stops && !queue.is_syncing => return,
+                None if queue.stops && queue.is_clean() => return,
                 None => self.work.wait(&mut queue),
             }
         }
@@ -302,12 +296,16 @@ impl Pipeline {
     }
 
     fn commit_and_sync(&self) -> Result<(), StoreError> {
-        let commits = self.commits.lock();
-        let (batches, n_covered) = self.queue.lock().take_batches();
-        if let Some(last) = batches.last() {
-            self.commit_batches(&batches, last.no, n_covered)?;
-        }
+        let commits = self.lock_commits()?;
         let mut queue = self.queue.lock();
+        let mut n_covered = Some(queue.n_wanted);
+        if let Some((commit, batches)) = self.take_batches(&mut queue) {
+            MutexGuard::unlocked(&mut queue, || {
+                let made = self.commit_changes(&self.changes(&batches), self.syncs());
+                made.map(|()| self.committed(commit))
+            })?;
+            n_covered = commit.n_covered;
+        }
         let is_late = queue.sync_at.is_some_and(|at| queue.stops || at <= Instant::now());
         let is_wanted = n_covered.is_some_and(|n_covered| n_covered > queue.n_done);
         if queue.is_syncing || !is_late && !is_wanted {
@@ -319,49 +317,51 @@ impl Pipeline {
         let no = self.released();
         drop(commits);
         self.engine.sync()?;
-        self.synced(no, n_covered);
-        Ok(())
-    }
-
-    fn commit_batches(
-        &self,
-        batches: &[Sealed],
-        last: BatchNo,
-        n_covered: Option<u64>,
-    ) -> Result<(), StoreError> {
-        let syncs = self.durability == Durability::Always && !planted::is(Bug::AckBeforeFsync);
-        let began = Instant::now();
-        let changes = self.records.changes(batches.iter().flat_map(|batch| &*batch.ops));
-        self.commit_changes(&changes, syncs)?;
-        if syncs {
-            let mut queue = self.queue.lock();
-            queue.sync_at = None;
-            let now = Instant::now();
-            let n_writes = n_writes(batches) + n_writes(&queue.batches);
-            // What did not fit into this one makes the next one large enough.
-            queue.group = n_covered
-                .and_then(|_| GroupCommit::after(n_writes, now - began, self.lease.is_some(), now));
-            drop(queue);
-            self.synced(last, n_covered);
-        }
-        self.release(last);
-        Ok(())
-    }
-
-    fn synced(&self, no: BatchNo, n_covered: Option<u64>) {
-        // Before others may sync: it never goes back.
-        raise(&self.durable, no);
         let mut queue = self.queue.lock();
-        queue.n_done = queue.n_done.max(n_covered.unwrap_or(0));
         queue.is_syncing = false;
-        drop(queue);
-        self.done.notify_all();
+        self.synced(&mut queue, no, n_covered);
         self.work.notify_all();
+        Ok(())
+    }
+
+    /// What the next commit takes, if anything. `commits` is held.
+    fn take_batches(&self, queue: &mut Queue) -> Option<(Commit, Vec<Sealed>)> {
+        let taken = queue.take_batches(Instant::now())?;
+        if !self.syncs() {
+            self.mark_unsynced(queue);
+        }
+        Some(taken)
+    }
+
+    fn changes(&self, batches: &[Sealed]) -> Vec<Change> {
+        self.records.changes(batches.iter().flat_map(|batch| &*batch.ops))
+    }
+
+    fn committed(&self, commit: Commit) {
+        let mut queue = self.queue.lock();
+        if self.syncs() {
+            queue.gather_after(commit, self.lease.is_some(), Instant::now());
+            queue.sync_at = None;
+            self.synced(&mut queue, commit.last, commit.n_covered);
+        }
+        self.released_no.store(commit.last, Ordering::Release);
+        raise(&self.released, commit.last);
+        queue.is_committing = false;
+        self.done.notify_all();
+        // A committer that is woken for nothing takes the processor from a lone writer.
+        if queue.stops || queue.group.is_some() || !queue.batches.is_empty() {
+            self.work.notify_all();
+        }
+    }
+
+    fn synced(&self, queue: &mut Queue, no: BatchNo, n_covered: Option<u64>) {
+        raise(&self.durable, no);
+        queue.n_done = queue.n_done.max(n_covered.unwrap_or(0));
+        self.done.notify_all();
     }
 
     /// Before a commit, whose changes others see at once: a sync that they ask for covers them.
-    fn mark_unsynced(&self) {
-        let mut queue = self.queue.lock();
+    fn mark_unsynced(&self, queue: &mut Queue) {
         if queue.sync_at.is_none() {
             queue.sync_at = Some(Instant::now() + SYNC_INTERVAL);
             self.work.notify_one();
@@ -370,61 +370,19 @@ impl Pipeline {
 
     /// Nothing is committed from now on; by default the process ends here.
     fn fail(&self, error: &StoreError) {
-        self.queue.lock().failed = Some(error.to_string());
+        let mut queue = self.queue.lock();
+        if queue.failed.is_some() {
+            return;
+        }
+        queue.failed = Some(error.to_string());
+        drop(queue);
         self.done.notify_all();
         self.work.notify_all();
         (self.on_failure)(error);
     }
 }
 
-impl Queue {
-    fn is_clean(&self) -> bool {
-        self.batches.is_empty() && self.sync_at.is_none() && !self.is_syncing
-    }
-
-    /// How long the next commit waits for more writes.
-    fn waits_for_group(&self, now: Instant) -> Option<Duration> {
-        let is_urgent = self.stops || self.n_wanted > self.n_done;
-        self.group.filter(|_| !is_urgent)?.rest(n_writes(&self.batches), now)
-    }
-
-    /// How long until there is something to do; `None` where nobody can tell.
-    fn next_work_in(&self, now: Instant) -> Option<Duration> {
-        let rest = self.waits_for_group(now);
-        if rest.is_some() {
-            return rest;
-        }
-        if !self.batches.is_empty() || !self.is_syncing && self.n_wanted > self.n_done {
-            return Some(Duration::ZERO);
-        }
-        let sync_at = self.sync_at.filter(|_| !self.is_syncing)?;
-        Some(if self.stops { Duration::ZERO } else { sync_at.saturating_duration_since(now) })
-    }
-
-    /// What one commit takes; and, where that is all, how many of the syncs that were asked for a
-    /// sync after it covers.
-    fn take_batches(&mut self) -> (Vec<Sealed>, Option<u64>) {
-        self.group = None;
-        let (mut taken, mut n_bytes) = (Vec::new(), 0);
-        while let Some(batch) = self.batches.front() {
-            n_bytes += batch.n_bytes;
-            if n_bytes > MAX_MERGED_BYTES && !taken.is_empty() {
-                break;
-            }
-            taken.extend(self.batches.pop_front());
-        }
-        if !taken.is_empty() {
-            self.sync_at.get_or_insert_with(|| Instant::now() + SYNC_INTERVAL);
-        }
-        (taken, self.batches.is_empty().then_some(self.n_wanted))
-    }
-}
-
-fn n_writes<'a>(batches: impl IntoIterator<Item = &'a Sealed>) -> usize {
-    batches.into_iter().map(|batch| batch.ops.len()).sum()
-}
-
-/// Tells whoever waits, where it is another number.
+/// Tells whoever waits, where it is a higher number.
 fn raise(watched: &watch::Sender<BatchNo>, no: BatchNo) {
-    watched.send_if_modified(|current| std::mem::replace(current, no) != no);
+    watched.send_if_modified(|current| std::mem::replace(current, no.max(*current)) < no);
 }

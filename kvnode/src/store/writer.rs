@@ -8,14 +8,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ring::RingRange;
 
-use super::pipeline::Sealed;
+use super::commit_queue::Sealed;
 use super::record::key_range;
-use super::{BatchNo, Op, Record, RecordKey, Store, StoreError, decode};
+use super::{BatchNo, Op, Patience, Record, RecordKey, Store, StoreError, decode};
 
 /// What a write costs in memory beside its bytes, about.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
 
-/// Takes writes into the open batch. There is one, on the data thread; it never waits for a disk.
+/// Takes writes into the open batch. There is one, on the data thread.
 ///
 /// A batch that is neither sealed nor empty when the writer is dropped is lost.
 pub(crate) struct Writer {
@@ -100,6 +100,11 @@ impl Writer {
     /// Closes the open batch, if there is anything in it, and sends it on its way. Called at the
     /// end of each tick. Where the batch could be committed without waiting it is released after.
     pub(crate) fn seal(&mut self) -> Option<BatchNo> {
+        self.seal_with(Patience::None)
+    }
+
+    /// The same, where the thread may wait for more than the page cache.
+    pub(crate) fn seal_with(&mut self, patience: Patience) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;
         }
@@ -109,7 +114,7 @@ impl Writer {
         let batch = Sealed { no, ops, n_bytes };
         self.open += 1;
         self.sealed.push_back(batch.clone());
-        self.store.submit(batch);
+        self.store.0.pipeline.submit(batch, patience);
         self.forget_released();
         Some(no)
     }

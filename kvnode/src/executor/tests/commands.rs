@@ -11,7 +11,7 @@ fn every_answer_waits_for_the_write_that_it_depends_on() {
     for line in ["GET k", "SET k w NX", "EXISTS k", "GETRANGE k 5 9", "MGET clean k", "INCR k"] {
         assert_eq!(bench.batch_of(line), 2, "{line}");
     }
-    bench.executor.seal();
+    bench.executor.seal(Patience::None);
     bench.ask("DEL gone");
     assert_eq!(bench.batch_of("SET other v"), 3);
     for line in ["GET clean", "DEL never", "PING", "GET a b", "NONSENSE"] {

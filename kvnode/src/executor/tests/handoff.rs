@@ -112,7 +112,7 @@ proptest! {
         for (line, seals) in after {
             bench.ask(&line);
             if seals {
-                bench.executor.seal();
+                bench.executor.seal(Patience::None);
             }
         }
         bench.settle();

@@ -3,7 +3,7 @@
 
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::mpsc::{SyncSender, sync_channel};
+use std::sync::mpsc::sync_channel;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -12,15 +12,17 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::entries::barrier;
 use super::read_watch::ReadWatch;
-use crate::store::engine::{Change, DiskEngine, Engine, ReadFailures, Scan, Table, encode_changes};
+use crate::store::engine::{
+    Change, DiskEngine, Engine, OnCommit, ReadFailures, Scan, Table, encode_changes,
+};
 use crate::store::lease::Lease;
 use crate::store::{Durability, StoreError};
 
 /// An entry for the common log.
 pub(crate) struct Proposal {
     pub(crate) entry: Vec<u8>,
-    /// Told when it is committed and applied here.
-    pub(crate) done: SyncSender<()>,
+    /// Called when it is committed and applied here.
+    pub(crate) done: OnCommit,
 }
 
 /// See the module.
@@ -35,15 +37,23 @@ pub(crate) struct CopiedEngine {
 }
 
 impl CopiedEngine {
-    fn propose(&self, entry: Vec<u8>) -> Result<(), StoreError> {
-        let (done, is_done) = sync_channel(1);
-        let ended = || StoreError::Stopped("this copy of the server has ended".to_owned());
-        self.proposals.send(Proposal { entry, done }).map_err(|_| ended())?;
+    fn propose(&self, entry: Vec<u8>, mut done: OnCommit) -> Result<(), StoreError> {
         if planted::is(Bug::AnswerBeforeCommit) {
-            return Ok(());
+            std::mem::replace(&mut done, Box::new(|| ()))();
         }
-        is_done.recv().map_err(|_| ended())
+        self.proposals.send(Proposal { entry, done }).map_err(|_| ended())
     }
+}
+
+/// Blocks until what is begun here is done.
+fn wait_for(begin: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    let (done, is_done) = sync_channel(1);
+    begin(Box::new(move || done.send(()).unwrap_or_default()))?;
+    is_done.recv().map_err(|_| ended())
+}
+
+fn ended() -> StoreError {
+    StoreError::Stopped("this copy of the server has ended".to_owned())
 }
 
 impl Engine for CopiedEngine {
@@ -55,29 +65,32 @@ impl Engine for CopiedEngine {
         self.disk.scan(table, from, to)
     }
 
-    fn commit(&self, changes: &[Change], _sync: bool) -> Result<(), StoreError> {
+    fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         self.disk.wait_for_room()?;
         if planted::is(Bug::ClockLimitNotInLog)
             && matches!(changes, [Change::Put(_, key, _)] if key == "version limit")
         {
             return self.disk.apply(changes, self.disk.last_position());
         }
+        wait_for(|done| self.begin_commit(changes, sync, done))
+    }
+
+    fn begin_commit(&self, changes: &[Change], _: bool, done: OnCommit) -> Result<(), StoreError> {
         let mut entry = Vec::new();
         encode_changes(changes, &mut entry);
-        self.propose(entry)
+        self.propose(entry, done)
     }
 
     fn sync(&self) -> Result<(), StoreError> {
         match self.durability {
             // Each commit was.
             Durability::Always => Ok(()),
-            Durability::EverySec => self.propose(barrier()),
+            Durability::EverySec => wait_for(|done| self.propose(barrier(), done)),
         }
     }
 
-    /// A commit waits for others.
     fn is_calm(&self) -> bool {
-        false
+        self.disk.is_calm()
     }
 
     fn lease(&self) -> Option<&Arc<Lease>> {

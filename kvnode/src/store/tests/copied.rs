@@ -349,7 +349,7 @@ fn the_next_leader_gives_higher_versions_although_its_clock_is_behind() {
         while let Some(Proposal { entry, done }) = proposed.blocking_recv() {
             let committed = [Entry { data: entry.into(), ..Entry::default() }];
             disks.iter_mut().for_each(|disk| disk.apply(&committed, None).unwrap());
-            done.send(()).unwrap();
+            done();
         }
         server.join().unwrap()
     });
@@ -377,11 +377,12 @@ fn a_commit_is_done_when_the_copies_have_agreed() {
     let mut commit = |answers: bool| {
         std::thread::scope(|scope| {
             let committing = scope.spawn(|| engine.commit(&changes, false));
-            let proposal: Proposal = proposed.blocking_recv().unwrap();
+            let Proposal { done, .. } = proposed.blocking_recv().unwrap();
             if answers {
-                proposal.done.send(()).unwrap();
+                done();
+            } else {
+                drop(done);
             }
-            drop(proposal);
             committing.join().unwrap()
         })
     };

@@ -15,6 +15,8 @@ pub(crate) struct FaultyEngine {
     let_go: Condvar,
     /// As if there were other copies.
     pub(crate) lease: OnceLock<Arc<Lease>>,
+    /// What [`Engine::begin_commit`] has left for [`FaultyEngine::agree`].
+    begun: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
     /// Called once a commit is visible, before whoever commits goes on.
     pub(super) after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
@@ -33,6 +35,8 @@ pub(crate) struct Faults {
     pub(super) holds_syncs: bool,
     /// Each commit does.
     holds_commits: bool,
+    /// A commit that is begun is done at [`FaultyEngine::agree`].
+    pub(super) has_slow_copies: bool,
     pub(super) n_syncs: u64,
     /// What failed in the background of a store.
     pub(super) told: Vec<String>,
@@ -70,6 +74,14 @@ impl FaultyEngine {
         self.let_go.notify_all();
     }
 
+    /// Ends the commit that was begun; whether there was one.
+    pub(super) fn agree(&self) -> bool {
+        let Some((changes, sync, done)) = self.begun.lock().take() else { return false };
+        self.commit(&changes, sync).unwrap();
+        done();
+        true
+    }
+
     /// Overwrites a record behind the store's back, on disk too, as a fault of the medium would.
     pub(crate) fn damage(&self, key: &[u8], record: &'static [u8]) {
         let key = RecordKey::new(key).as_bytes().clone();
@@ -100,6 +112,7 @@ impl Engine for FaultyEngine {
     }
 
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
+        assert!(self.begun.lock().is_none(), "one commit at a time");
         let faults = self.when_let_go(sync)?;
         if faults.is_full {
             return Err(StoreError::Io(std::io::ErrorKind::StorageFull.into()));
@@ -107,6 +120,20 @@ impl Engine for FaultyEngine {
         self.engine.commit(changes, sync)?;
         drop(faults);
         self.after_commit.get().into_iter().for_each(|call| call());
+        Ok(())
+    }
+
+    fn begin_commit(
+        &self,
+        changes: &[Change],
+        sync: bool,
+        done: OnCommit,
+    ) -> Result<(), StoreError> {
+        if !self.faults().has_slow_copies {
+            return self.commit(changes, sync).map(|()| done());
+        }
+        let earlier = self.begun.lock().replace((changes.to_vec(), sync, done));
+        assert!(earlier.is_none(), "one commit at a time");
         Ok(())
     }
 

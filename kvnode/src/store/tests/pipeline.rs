@@ -36,6 +36,52 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
 }
 
 #[test]
+fn a_patient_writer_does_the_fsync_unless_it_would_wait_for_more() {
+    let engine = Arc::new(FaultyEngine::default());
+    let config = StoreConfig::small(Durability::Always);
+    let store = Store::without_thread(Arc::clone(&engine) as _, config);
+    let mut writer = store.writer().unwrap();
+    for (no, patience, is_busy, is_full, is_at_once) in [
+        (1, Patience::OneFsync, false, false, true),
+        (2, Patience::None, false, false, false),
+        (3, Patience::OneFsync, true, false, false),
+        (4, Patience::OneFsync, false, true, false),
+        (5, Patience::OneFsync, false, false, true),
+    ] {
+        engine.faults().is_busy = is_busy;
+        engine.faults().is_full = is_full;
+        writer.write(Op::Put(RecordKey::new(b"a"), record(no, "value")));
+        writer.seal_with(patience);
+        assert_eq!(store.released() == no, is_at_once, "batch {no}");
+        engine.faults().is_full = false;
+        store.step();
+        assert_eq!((store.released(), store.durable(), engine.n_unsynced()), (no, no, 0));
+    }
+}
+
+#[test]
+fn the_writer_proposes_to_other_copies_and_all_else_waits_for_them() {
+    for durability in BOTH {
+        let engine = Arc::new(FaultyEngine::default());
+        engine.lease.get_or_init(Arc::default);
+        engine.faults().has_slow_copies = true;
+        let store = memory_store(&engine, durability);
+        let mut writer = store.writer().unwrap();
+        (1..=3).for_each(|version| write(&mut writer, version));
+        store.request_sync();
+        std::thread::scope(|scope| {
+            scope.spawn(|| store.record(Fact::Decisions, "all".into()).unwrap());
+            assert_eq!((store.released(), store.durable(), seen(&mut writer)), (0, 0, (3, 3)));
+            assert!(engine.agree(), "the first batch needs no committer");
+        });
+        assert_eq!((store.durable(), engine.n_unsynced(), seen(&mut writer)), (3, 0, (3, 0)));
+        write(&mut writer, 4);
+        engine.agree();
+        wait_for(4, store.released_watch());
+    }
+}
+
+#[test]
 fn every_sec_releases_at_once_and_is_durable_by_a_sync() {
     let (engine, store) = new_memory_store(Durability::EverySec);
     let mut writer = store.writer().unwrap();

@@ -1,0 +1,111 @@
+//! Pure. Batches that wait to be committed, syncs that were asked for, and when each is due.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::group_commit::GroupCommit;
+use super::{BatchNo, Op, StoreError};
+
+/// How much one merged commit holds, at least one batch.
+const MAX_MERGED_BYTES: usize = 8 << 20;
+
+/// A batch that takes no more writes; no key stands twice in it.
+#[derive(Clone)]
+pub(super) struct Sealed {
+    pub(super) no: BatchNo,
+    pub(super) ops: Arc<Vec<Op>>,
+    pub(super) n_bytes: usize,
+}
+
+/// A commit of batches that is under way.
+#[derive(Clone, Copy)]
+pub(super) struct Commit {
+    pub(super) last: BatchNo,
+    n_writes: usize,
+    /// Where it has all that was queued: how many of the syncs that were asked for one after it
+    /// covers.
+    pub(super) n_covered: Option<u64>,
+    began: Instant,
+}
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct Queue {
+    pub(super) batches: VecDeque<Sealed>,
+    /// Batches were taken, and are not released yet.
+    pub(super) is_committing: bool,
+    pub(super) group: Option<GroupCommit>,
+    /// When the oldest unsynced commit must be on disk.
+    pub(super) sync_at: Option<Instant>,
+    /// A thread is in a sync; the next one begins after it.
+    pub(super) is_syncing: bool,
+    /// Syncs asked for and syncs done, counted.
+    pub(super) n_wanted: u64,
+    pub(super) n_done: u64,
+    pub(super) stops: bool,
+    pub(super) failed: Option<String>,
+}
+
+impl Queue {
+    /// An error once a commit or a sync has failed.
+    pub(super) fn check(&self) -> Result<(), StoreError> {
+        self.failed.clone().map_or(Ok(()), |message| Err(StoreError::Stopped(message)))
+    }
+
+    pub(super) fn is_clean(&self) -> bool {
+        self.batches.is_empty() && !self.is_committing && self.sync_at.is_none() && !self.is_syncing
+    }
+
+    /// How long the next commit waits for more writes.
+    pub(super) fn waits_for_group(&self, now: Instant) -> Option<Duration> {
+        let is_urgent = self.stops || self.n_wanted > self.n_done;
+        self.group.filter(|_| !is_urgent)?.rest(n_writes(&self.batches), now)
+    }
+
+    /// How long until there is something to do; `None` where nobody can tell.
+    pub(super) fn next_work_in(&self, now: Instant) -> Option<Duration> {
+        let rest = self.waits_for_group(now);
+        if rest.is_some() {
+            return rest;
+        }
+        let may_commit = !self.batches.is_empty() && !self.is_committing;
+        if may_commit || !self.is_syncing && self.n_wanted > self.n_done {
+            return Some(Duration::ZERO);
+        }
+        let sync_at = self.sync_at.filter(|_| !self.is_syncing)?;
+        Some(if self.stops { Duration::ZERO } else { sync_at.saturating_duration_since(now) })
+    }
+
+    /// What one commit takes, if there is anything.
+    pub(super) fn take_batches(&mut self, began: Instant) -> Option<(Commit, Vec<Sealed>)> {
+        self.group = None;
+        let (mut taken, mut n_bytes) = (Vec::new(), 0);
+        while let Some(batch) = self.batches.front() {
+            n_bytes += batch.n_bytes;
+            if n_bytes > MAX_MERGED_BYTES && !taken.is_empty() {
+                break;
+            }
+            taken.extend(self.batches.pop_front());
+        }
+        let last = taken.last()?.no;
+        self.is_committing = true;
+        let n_covered = self.batches.is_empty().then_some(self.n_wanted);
+        Some((Commit { last, n_writes: n_writes(&taken), n_covered, began }, taken))
+    }
+
+    /// This commit is on disk: the next one waits for the clients that are answered now.
+    pub(super) fn gather_after(&mut self, commit: Commit, has_copies: bool, now: Instant) {
+        let n_writes = commit.n_writes + n_writes(&self.batches);
+        // What did not fit into this one makes the next one large enough.
+        self.group = commit
+            .n_covered
+            .and_then(|_| GroupCommit::after(n_writes, now - commit.began, has_copies, now));
+    }
+}
+
+fn n_writes<'a>(batches: impl IntoIterator<Item = &'a Sealed>) -> usize {
+    batches.into_iter().map(|batch| batch.ops.len()).sum()
+}
