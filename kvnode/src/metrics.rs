@@ -105,7 +105,11 @@ impl Metrics {
     }
 
     pub(crate) fn total_commands(&self) -> u64 {
-        self.reads.get() + self.writes.get() + self.others.get()
+        self.total_but_writes() + self.writes.get()
+    }
+
+    pub(crate) fn total_but_writes(&self) -> u64 {
+        self.reads.get() + self.others.get()
     }
 }
 

@@ -75,7 +75,7 @@ impl DataThread {
                     self.is_sealing.set(false);
                     let now = Instant::now();
                     let patience = lone_writer.as_mut().map_or(Patience::None, |lone_writer| {
-                        lone_writer.patience(self.metrics.total_commands())
+                        lone_writer.patience(self.metrics.total_but_writes(), sealed.len())
                     });
                     if let Some(batch) = self.executor.borrow_mut().seal(patience) {
                         self.metrics.batches.inc();

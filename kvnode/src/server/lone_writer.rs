@@ -1,29 +1,31 @@
-//! Pure. When the data thread does an fsync by itself: while it has nothing to do but one write
-//! after another, on a quick disk. That spares waking a committer, and being woken by it.
+//! Pure. When the data thread does an fsync by itself: while it has nothing to do but one batch of
+//! writes after another, on a quick disk. That spares waking a committer and being woken by it, and
+//! the wait for other writers.
 //!
-//! Whoever else comes waits for that one fsync, and the committer does the next ones
-//! (docs/adr/0002-command-execution.md).
+//! Whoever else comes waits for that fsync (docs/adr/0002-command-execution.md).
 
 use std::time::Duration;
 
 use crate::store::Patience;
 
-/// So many batches of a single command have to follow each other.
-const MIN_STREAK: u8 = 16;
+/// So many batches in a row have to be alone.
+const MIN_STREAK: u16 = 16;
+/// Then a streak begins anew: a thread that waits for the disk does not see other writers come.
+const MAX_STREAK: u16 = 512;
 /// A commit that takes longer gains little, and would be felt by a read.
 const QUICK: Duration = Duration::from_millis(1);
 
 /// See the module.
 #[derive(Debug, Default)]
 pub(super) struct LoneWriter {
-    n_commands: u64,
-    streak: u8,
+    n_others: u64,
+    streak: u16,
 }
 
 impl LoneWriter {
-    /// For a batch that is sealed after so many commands since the start.
-    pub(super) fn patience(&mut self, n_commands: u64) -> Patience {
-        if n_commands != std::mem::replace(&mut self.n_commands, n_commands) + 1 {
+    /// For the next batch. `n_others` counts all commands so far that were no writes.
+    pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> Patience {
+        if std::mem::replace(&mut self.n_others, n_others) != n_others || n_unreleased > 0 {
             self.streak = 0;
         }
         if self.streak >= MIN_STREAK { Patience::OneFsync } else { Patience::None }
@@ -31,7 +33,7 @@ impl LoneWriter {
 
     /// A batch was released so long after it was sealed.
     pub(super) fn released(&mut self, took: Duration) {
-        self.streak = if took <= QUICK { self.streak.saturating_add(1) } else { 0 };
+        self.streak = if took <= QUICK { (self.streak + 1) % MAX_STREAK } else { 0 };
     }
 }
 
@@ -39,12 +41,15 @@ impl LoneWriter {
 mod tests {
     use super::*;
 
-    /// Of each batch: how many commands ran before it was sealed, and how long it took.
-    fn n_own_fsyncs(batches: impl IntoIterator<Item = (u64, Duration)>) -> usize {
-        let (mut writer, mut n_commands) = (LoneWriter::default(), 0);
-        let own = batches.into_iter().filter(|(n_more, took)| {
-            n_commands += n_more;
-            let patience = writer.patience(n_commands);
+    /// Reads before a batch, batches that are still under way, and how long it takes.
+    type Batch = (u64, usize, Duration);
+    const ALONE: Batch = (0, 0, QUICK);
+
+    fn n_own_fsyncs(batches: &[Batch]) -> usize {
+        let (mut writer, mut n_others) = (LoneWriter::default(), 0);
+        let own = batches.iter().filter(|(n_reads, n_unreleased, took)| {
+            n_others += n_reads;
+            let patience = writer.patience(n_others, *n_unreleased);
             writer.released(*took);
             patience == Patience::OneFsync
         });
@@ -52,19 +57,19 @@ mod tests {
     }
 
     #[test]
-    fn only_single_quick_writes_in_a_row_are_waited_for() {
-        let (streak, slow) = (usize::from(MIN_STREAK), QUICK + Duration::from_micros(1));
-        assert_eq!(n_own_fsyncs([(1, QUICK); 300]), 300 - streak);
-        assert_eq!(n_own_fsyncs([(2, QUICK); 300]), 0, "a read or another write beside each");
-        assert_eq!(n_own_fsyncs([(1, slow); 300]), 0);
+    fn a_read_another_writer_or_a_slow_fsync_ends_a_streak() {
+        let streak = vec![ALONE; MIN_STREAK.into()];
+        let around = |batch| n_own_fsyncs(&[&streak[..], &[batch], &streak[1..]].concat());
+        assert_eq!(around(ALONE), streak.len());
+        assert_eq!(around((1, 0, QUICK)), 0);
+        assert_eq!(around((0, 1, QUICK)), 0);
+        assert_eq!(around((0, 0, QUICK + Duration::from_micros(1))), 1);
     }
 
     #[test]
-    fn another_command_or_a_slow_fsync_ends_that() {
-        let (streak, slow) = (vec![(1, QUICK); MIN_STREAK.into()], QUICK * 2);
-        let around = |batch| n_own_fsyncs([&streak[..], &[batch], &streak[1..]].concat());
-        assert_eq!(around((1, QUICK)), streak.len());
-        assert_eq!(around((2, QUICK)), 0);
-        assert_eq!(around((1, slow)), 1);
+    fn a_committer_takes_some_batches_now_and_then() {
+        let (min, max) = (usize::from(MIN_STREAK), usize::from(MAX_STREAK));
+        assert_eq!(n_own_fsyncs(&vec![ALONE; max + min]), max - min);
+        assert_eq!(n_own_fsyncs(&vec![ALONE; 3 * max]), 3 * (max - min));
     }
 }

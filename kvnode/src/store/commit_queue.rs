@@ -24,7 +24,8 @@ pub(super) struct Sealed {
 #[derive(Clone, Copy)]
 pub(super) struct Commit {
     pub(super) last: BatchNo,
-    n_writes: usize,
+    /// At most so many clients wait for it.
+    pub(super) n_writers: usize,
     /// Where it has all that was queued: how many of the syncs that were asked for one after it
     /// covers.
     pub(super) n_covered: Option<u64>,
@@ -93,12 +94,12 @@ impl Queue {
         let last = taken.last()?.no;
         self.is_committing = true;
         let n_covered = self.batches.is_empty().then_some(self.n_wanted);
-        Some((Commit { last, n_writes: n_writes(&taken), n_covered, began }, taken))
+        Some((Commit { last, n_writers: n_writes(&taken), n_covered, began }, taken))
     }
 
     /// This commit is on disk: the next one waits for the clients that are answered now.
     pub(super) fn gather_after(&mut self, commit: Commit, has_copies: bool, now: Instant) {
-        let n_writes = commit.n_writes + n_writes(&self.batches);
+        let n_writes = commit.n_writers + n_writes(&self.batches);
         // What did not fit into this one makes the next one large enough.
         self.group = commit
             .n_covered

@@ -33,7 +33,7 @@ const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 pub(crate) enum Patience {
     /// For a write to the page cache.
     None,
-    /// For its fsync as well.
+    /// For its fsync as well: nobody else has work for it.
     OneFsync,
 }
 
@@ -141,17 +141,21 @@ impl Pipeline {
         self.disk.writes(batch.n_bytes);
         let mut queue = self.queue.lock();
         queue.batches.push_back(batch);
-        if queue.is_committing || queue.waits_for_group(Instant::now()).is_some() {
+        let waits_for_disk = self.durability == Durability::Always && self.lease.is_none();
+        let is_alone = waits_for_disk && patience == Patience::OneFsync;
+        if queue.is_committing || !is_alone && queue.waits_for_group(Instant::now()).is_some() {
             return;
         }
-        let waits_for_disk = self.durability == Durability::Always && self.lease.is_none();
         if queue.batches.len() == 1
-            && (!waits_for_disk || patience == Patience::OneFsync)
+            && (is_alone || !waits_for_disk)
             && self.engine.is_calm()
             && let Some(_commits) = self.commits.try_lock()
-            && let Some((commit, batches)) = self.take_batches(&mut queue)
+            && let Some((mut commit, batches)) = self.take_batches(&mut queue)
         {
             drop(queue);
+            if is_alone {
+                commit.n_writers = 1;
+            }
             self.begin_commit(commit, batches);
         } else {
             self.work.notify_one();
