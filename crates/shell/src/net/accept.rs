@@ -1,10 +1,8 @@
 //! Shell. Taking connections, come what may; and turning away those that are too many.
 
-use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -58,15 +56,15 @@ pub trait Accept {
     /// Its kind of connection.
     type Stream;
 
-    /// The next connection, if there is one, and where it comes from.
-    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>>;
+    /// The next connection, and where it comes from.
+    fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 
 impl Accept for super::TcpListener {
     type Stream = super::TcpStream;
 
-    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>> {
-        self.poll_accept(cx)
+    async fn next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+        self.accept().await
     }
 }
 
@@ -74,8 +72,8 @@ impl Accept for super::TcpListener {
 impl Accept for super::StreamListener {
     type Stream = super::Stream;
 
-    fn poll_next(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Self::Stream, SocketAddr)>> {
-        self.poll_accept(cx)
+    async fn next(&self) -> io::Result<(Self::Stream, SocketAddr)> {
+        self.accept().await
     }
 }
 
@@ -100,7 +98,7 @@ impl<L: Accept> BoundedListener<L> {
     /// The next connection, and its place, which is free again once that is dropped.
     pub async fn accept(&mut self) -> (L::Stream, OwnedSemaphorePermit) {
         loop {
-            let accepted = poll_fn(|cx| self.listener.poll_next(cx)).await;
+            let accepted = self.listener.next().await;
             let Some((stream, _)) = self.acceptor.check(accepted).await else { continue };
             if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
                 return (stream, slot);
