@@ -1,4 +1,4 @@
-//! Shell. How batches reach the engine: in order, without the data thread waiting for a disk.
+//! Shell. How batches reach the engine: in order, and on which thread.
 //!
 //! The data thread commits a batch by itself where nothing can make it wait: with `EverySec`, or
 //! where the copy thread does the rest. Committer threads take the other batches, and do every
