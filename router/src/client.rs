@@ -209,11 +209,15 @@ impl Client {
         });
     }
 
-    /// Writes what is ready, as far as the client takes it.
+    /// Writes what is ready, as far as the client takes it. While more is under way its task does
+    /// that, after the answers of other servers that have arrived by now: one write for all.
     pub(crate) fn flush(&self) {
         self.to_flush.set(false);
         let mut core = self.core.borrow_mut();
         let waker = self.waker.borrow();
+        if core.in_flight > 0 && !core.awaits_exec {
+            return waker.wake_by_ref();
+        }
         let much = core.output.len() >= MUCH_OUTPUT;
         if core.flush(&mut Context::from_waker(&waker)).is_err() {
             core.die();

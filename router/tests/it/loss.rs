@@ -45,6 +45,20 @@ fn a_read_is_not_sent_again_where_it_could_see_a_later_write_of_its_client() {
 }
 
 #[test]
+fn an_answer_does_not_wait_for_a_later_command_whose_server_is_silent() {
+    let world = World::start_with(2, |config| config.server_wait = Duration::from_secs(3_600));
+    let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
+    let mut client = world.client();
+    client.send_all([format!("SET {near} x"), format!("SET {far} y")]);
+    client.expect(["OK", "OK"]);
+    world.nodes[1].hold(true);
+    client.send_all([format!("GET {near}"), format!("GET {far}")]);
+    client.expect(["x"]);
+    world.nodes[1].hold(false);
+    client.expect(["y"]);
+}
+
+#[test]
 fn a_server_that_does_not_answer_is_given_up() {
     let world = World::start_with(2, |config| config.server_wait = SHORT);
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
