@@ -1,6 +1,6 @@
 //! Shell. The newest changes in memory, sorted, until they are written out as tables.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -16,6 +16,8 @@ use super::{Change, Table};
 const ENTRY_BYTES: usize = 100;
 /// How many changes are made, or entries read, while others wait.
 const MAX_AT_ONCE: usize = 64;
+/// 128 KiB: eight bits for each entry of a memtable of 16 MiB with the smallest records.
+const FILTER_WORDS: usize = 16 << 10;
 /// In [`Table::Meta`]: the last commit that tables hold, with all before it.
 pub(super) const POSITION_KEY: &[u8] = b"position";
 
@@ -38,6 +40,48 @@ impl Key {
         }
         Self { first: u64::from_be_bytes(first), bytes: bytes.into() }
     }
+
+    /// Its word in [`Contents::filter`], and its bit there.
+    const fn in_filter(&self) -> (usize, u64) {
+        ((self.first / 64) as usize % FILTER_WORDS, 1 << (self.first % 64))
+    }
+}
+
+#[derive(Debug)]
+struct Contents {
+    tables: [Entries; Table::ALL.len()],
+    /// A Bloom filter with one bit for a key, by its first bytes. Most reads are of keys that are
+    /// not here, and a search for one misses the processor's cache at each level of the tree.
+    filter: Box<[u64]>,
+}
+
+impl Contents {
+    /// Answers the length of the earlier value, where the key had an entry.
+    fn insert(&mut self, table: Table, key: Key, value: Option<&[u8]>) -> Option<usize> {
+        let (word, bit) = key.in_filter();
+        let earlier = match self.tables[table as usize].entry(key) {
+            btree_map::Entry::Occupied(entry) => entry.into_mut(),
+            btree_map::Entry::Vacant(entry) => {
+                entry.insert(value.map(Box::from));
+                self.filter[word] |= bit;
+                return None;
+            }
+        };
+        let n_earlier_bytes = earlier.as_deref().map_or(0, <[u8]>::len);
+        match (earlier, value) {
+            // Each value that is freed leaves a cold hole, which the next allocation has to fetch.
+            (Some(earlier), Some(value)) if earlier.len() == value.len() => {
+                earlier.copy_from_slice(value);
+            }
+            (earlier, value) => *earlier = value.map(Box::from),
+        }
+        Some(n_earlier_bytes)
+    }
+
+    fn get(&self, table: Table, key: &Key) -> Option<&Option<Box<[u8]>>> {
+        let (word, bit) = key.in_filter();
+        if self.filter[word] & bit == 0 { None } else { self.tables[table as usize].get(key) }
+    }
 }
 
 /// The changes of one journal.
@@ -45,7 +89,7 @@ impl Key {
 pub(super) struct Memtable {
     /// The number of the journal.
     pub(super) journal: u64,
-    tables: RwLock<[Entries; Table::ALL.len()]>,
+    contents: RwLock<Contents>,
     n_bytes: AtomicU64,
     /// How long its journal is.
     pub(super) journal_bytes: AtomicU64,
@@ -54,7 +98,9 @@ pub(super) struct Memtable {
 impl Memtable {
     pub(super) fn new(journal: u64) -> Self {
         let (n_bytes, journal_bytes) = (AtomicU64::new(0), AtomicU64::new(0));
-        Self { journal, tables: RwLock::default(), n_bytes, journal_bytes }
+        let contents =
+            Contents { tables: Default::default(), filter: vec![0; FILTER_WORDS].into() };
+        Self { journal, contents: RwLock::new(contents), n_bytes, journal_bytes }
     }
 
     /// What it takes in memory, about.
@@ -64,16 +110,14 @@ impl Memtable {
 
     /// Makes the changes in order. Readers may see the first ones before the last.
     pub(super) fn apply(&self, changes: &[Change]) {
-        let len = |value: &Option<Box<[u8]>>| value.as_ref().map_or(0, |value| value.len());
         for piece in changes.chunks(MAX_AT_ONCE) {
-            let mut tables = self.tables.write();
+            let mut contents = self.contents.write();
             let (mut more, mut less) = (0, 0);
             for change in piece {
                 let (table, key, value) = change.parts();
-                let value = value.map(|value| value[..].into());
-                more += len(&value);
-                match tables[table as usize].insert(Key::new(key), value) {
-                    Some(earlier) => less += len(&earlier),
+                more += value.map_or(0, Bytes::len);
+                match contents.insert(table, Key::new(key), value.map(|value| &value[..])) {
+                    Some(n_earlier_bytes) => less += n_earlier_bytes,
                     None => more += key.len() + ENTRY_BYTES,
                 }
             }
@@ -92,8 +136,10 @@ impl Memtable {
 
     /// What is known here of a key: its value, or that it was removed.
     pub(super) fn get(&self, table: Table, key: &Key) -> Option<Option<Bytes>> {
-        let tables = self.tables.read();
-        tables[table as usize].get(key).map(|value| value.as_deref().map(Bytes::copy_from_slice))
+        self.contents
+            .read()
+            .get(table, key)
+            .map(|value| value.as_deref().map(Bytes::copy_from_slice))
     }
 
     /// Whether a record was removed.
@@ -103,7 +149,7 @@ impl Memtable {
 
     /// All entries of a table in order. Nothing may be changed meanwhile.
     pub(super) fn with_entries<T>(&self, table: Table, see: impl FnOnce(&Entries) -> T) -> T {
-        see(&self.tables.read()[table as usize])
+        see(&self.contents.read().tables[table as usize])
     }
 
     /// A range of a table, whose begin must not lie behind its end. Changes may go on: what is
@@ -119,7 +165,7 @@ impl Memtable {
             if read.as_slice().is_empty()
                 && let Some(from) = next.take()
             {
-                let tables = self.tables.read();
+                let tables = &self.contents.read().tables;
                 let entries = tables[table as usize].range::<Key, _>((from.as_ref(), to.as_ref()));
                 let entries = entries.take(MAX_AT_ONCE).map(|(key, value)| {
                     let value = value.as_deref().map(Bytes::copy_from_slice);
