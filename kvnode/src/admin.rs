@@ -30,7 +30,9 @@ use crate::ownership::{ChangeError, Message, Ownership};
 use crate::store::{HybridClock, Store};
 use crate::store_work;
 pub(crate) use answer::{Body, Refused};
-pub(crate) use copy::{CopyApi, limit_copies, serve_follower};
+#[cfg(feature = "kubernetes")]
+pub(crate) use copy::limit_copies;
+pub(crate) use copy::{CopyApi, serve_follower};
 
 /// The longest body of a request, save for a change.
 const MAX_BODY_BYTES: usize = 2 << 20;

@@ -426,7 +426,7 @@ impl Executor {
 
     /// Closes the open batch, if there is anything in it; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
-        self.writer.seal_with(patience)
+        self.writer.seal(patience)
     }
 
     pub(crate) fn released(&self) -> BatchNo {

@@ -11,7 +11,7 @@ use ring::RangeSet;
 use super::doubt::InDoubt;
 use super::{CaptureQueue, Captured};
 use crate::command::{Entry, Keyspace, Value};
-use crate::store::{BatchNo, HybridClock, Op, Record, RecordKey, StoreError, Writer};
+use crate::store::{BatchNo, HybridClock, Op, Patience, Record, RecordKey, StoreError, Writer};
 
 /// An open capture.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl<'a> Transaction<'a> {
         let value = value.map(|value| value.bytes);
         let record = Record { version, expiry_ms, kind, value }.encode();
         if planted::is(Bug::WritesApart) {
-            self.writer.seal();
+            self.writer.seal(Patience::None);
         }
         let batch = self.writer.open_batch();
         for capture in self.captures.iter().filter(|capture| capture.ranges.contains(key.point())) {

@@ -98,13 +98,8 @@ impl Writer {
     }
 
     /// Closes the open batch, if there is anything in it, and sends it on its way. Called at the
-    /// end of each tick. Where the batch could be committed without waiting it is released after.
-    pub(crate) fn seal(&mut self) -> Option<BatchNo> {
-        self.seal_with(Patience::None)
-    }
-
-    /// The same, where the thread may wait for more than the page cache.
-    pub(crate) fn seal_with(&mut self, patience: Patience) -> Option<BatchNo> {
+    /// end of each tick. Where it could be committed with this patience it is released after.
+    pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;
         }

@@ -33,7 +33,7 @@ fn check(
                 model.remove(&key);
             }
         }
-        writer.seal_with(if n % 3 == 0 { Patience::OneFsync } else { Patience::None });
+        writer.seal(if n % 3 == 0 { Patience::OneFsync } else { Patience::None });
         states.push(model.clone());
         if n % sync_each == 0 {
             store.request_sync();

@@ -114,18 +114,18 @@ fn check(place: &Place, durability: Durability, steps: &[Step]) {
                 let (a, b) = (key(*a).point(), key(*b).point());
                 check_scan(&mut writer, &model, a, b, after.map(key).as_ref());
             }
-            Step::Seal => drop(writer.seal()),
+            Step::Seal => drop(writer.seal(Patience::None)),
             Step::Hold(holds) => place.hold(*holds),
             Step::Sync => {
                 place.hold(false);
-                writer.seal();
+                writer.seal(Patience::None);
                 store.sync().unwrap();
                 assert_eq!(store.durable(), writer.last_batch());
                 assert_eq!(all(&store), model);
             }
             Step::Reopen => {
                 place.hold(false);
-                writer.seal();
+                writer.seal(Patience::None);
                 drop((writer, store));
                 store = place.open(durability);
                 writer = store.writer().unwrap();
@@ -133,7 +133,7 @@ fn check(place: &Place, durability: Durability, steps: &[Step]) {
         }
     }
     place.hold(false);
-    writer.seal();
+    writer.seal(Patience::None);
     store.sync().unwrap();
     check_expiries(&store, &model);
     for head in store.engine.scan(Table::Heads, Bound::Unbounded, Bound::Unbounded) {
@@ -206,7 +206,7 @@ fn scans_include_the_ends_of_the_ring() {
     for (n_keys, key) in (1..).zip(&ends) {
         writer.write(Op::Put(key.clone(), record(1, "")));
         assert_eq!(keys(&mut writer, None), ends[..n_keys]);
-        writer.seal();
+        writer.seal(Patience::None);
     }
     assert_eq!(keys(&mut writer, Some(&ends[0])), ends[1..]);
 }
@@ -216,11 +216,11 @@ fn a_scan_depends_on_pending_removals_too() {
     let (engine, store) = new_memory_store(Durability::Always);
     let mut writer = store.writer().unwrap();
     writer.write(Op::Put(RecordKey::new(b"a"), record(1, "")));
-    writer.seal();
+    writer.seal(Patience::None);
     store.sync().unwrap();
     engine.hold();
     writer.write(Op::Remove(RecordKey::new(b"a")));
-    writer.seal();
+    writer.seal(Patience::None);
     let mut scan = writer.scan_from(RingRange::FULL, None);
     assert!(scan.next().is_none());
     assert_eq!(scan.depends_on(), 2);

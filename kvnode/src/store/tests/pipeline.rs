@@ -7,7 +7,7 @@ const BOTH: [Durability; 2] = [Durability::Always, Durability::EverySec];
 /// A batch that writes this version of the same key.
 fn write(writer: &mut Writer, version: u64) {
     writer.write(Op::Put(RecordKey::new(b"a"), record(version, "value")));
-    writer.seal();
+    writer.seal(Patience::None);
 }
 
 /// The newest version that the writer sees, and the batch on which that depends.
@@ -21,7 +21,7 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
     let (engine, store) = new_memory_store(Durability::Always);
     let mut writer = store.writer().unwrap();
     assert!(store.writer().is_none(), "one writer only");
-    writer.seal();
+    writer.seal(Patience::None);
     assert_eq!((writer.open_batch(), writer.last_batch()), (1, 0), "an empty batch is none");
     engine.hold();
     (1..=9).for_each(|version| write(&mut writer, version));
@@ -51,7 +51,7 @@ fn a_patient_writer_does_the_fsync_unless_it_would_wait_for_more() {
         engine.faults().is_busy = is_busy;
         engine.faults().is_full = is_full;
         writer.write(Op::Put(RecordKey::new(b"a"), record(no, "value")));
-        writer.seal_with(patience);
+        writer.seal(patience);
         assert_eq!(store.released() == no, is_at_once, "batch {no}");
         engine.faults().is_full = false;
         store.step();
