@@ -555,7 +555,7 @@ spec:
                         !key.startsWith('app.kubernetes.io/') && !key.startsWith('kubernetes.io/'))
                   cacheBytes:
                     description: >-
-                      Memory of each server for blocks read from disk, a plain number of bytes; 32
+                      Memory of each server for values read from disk, a plain number of bytes; 32
                       MiB if absent.
                     format: int64
                     maximum: 1099511627776.0

@@ -74,7 +74,7 @@ imagePullSecrets: []
 
 # The servers' pods.
 node:
-  # Memory for blocks read from disk, a plain number of bytes: 32 MiB if null.
+  # Memory for values read from disk, a plain number of bytes: 32 MiB if null.
   cacheBytes: null
   # Connections at a time, mostly from routers: 10000 if null.
   maxClients: null

@@ -71,7 +71,7 @@ pub(crate) struct NodeArgs {
     /// Memory for waiting commands and unread answers; beyond it the largest client goes
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     max_clients_bytes: usize,
-    /// Memory for blocks from disk
+    /// Memory for values read from disk
     #[arg(long, value_name = "BYTES", default_value_t = 32 << 20)]
     cache_bytes: u64,
     /// Disk space kept free for deletions: writes are refused before it is needed

@@ -16,7 +16,7 @@ use crate::{rules, schemas};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
-    /// Memory of each server for blocks read from disk, a plain number of bytes; 32 MiB if absent.
+    /// Memory of each server for values read from disk, a plain number of bytes; 32 MiB if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1 << 20, max = 1_i64 << 40))]
     pub cache_bytes: Option<i64>,

@@ -14,7 +14,7 @@ pub enum Durability {
 pub struct StoreConfig {
     /// When a write may be answered.
     pub durability: Durability,
-    /// Upper bound of the cache of blocks; memory is taken as blocks are read.
+    /// Upper bound of the caches of rows and of blocks, half for each; taken as tables are read.
     pub cache_bytes: u64,
     /// Size of the buffer of newest records; up to about five exist under a heavy load.
     pub memtable_bytes: u64,

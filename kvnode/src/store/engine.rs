@@ -15,6 +15,7 @@ mod merge;
 mod read_failures;
 mod recovery;
 mod reserve;
+mod row_cache;
 mod table_list;
 mod tables;
 mod tree_files;

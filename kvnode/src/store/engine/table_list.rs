@@ -8,12 +8,12 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use lsm_tree::table::filter::standard_bloom::Builder as Filter;
-use lsm_tree::{AbstractTree as _, AnyTree, InternalValue, SeqNo, Slice};
+use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice};
 use parking_lot::RwLock;
 
 use super::lsm_error::describe;
 use super::merge::{Entry, Source};
+use super::row_cache::{Lookup, RowCache};
 use crate::store::StoreError;
 
 /// A read sees everything; and nobody needs older lists of tables, as a scan holds its own.
@@ -84,15 +84,23 @@ impl TableList {
     }
 
     /// The newest value of a key; `None` where it has none, or a tombstone.
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<InternalValue>, StoreError> {
-        let hash = Filter::get_hash(key);
+    pub(super) fn get(
+        &self,
+        lookup: Lookup<'_>,
+        rows: &RowCache,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let (key, mut cached) = (lookup.key, rows.get(lookup));
         for run in &self.runs {
             let at = run.partition_point(|table| table.metadata.key_range.max()[..] < *key);
             let table = run.get(at).filter(|table| table.metadata.key_range.contains_key(key));
             let Some(table) = table else { continue };
-            let found = table.get(key, NEWEST, hash).map_err(|error| read_error(table, &error))?;
-            if found.is_some() {
-                return Ok(found.filter(|newest| !newest.is_tombstone()));
+            if let Some((_, value)) = cached.take_if(|(source, _)| *source == table.id()) {
+                return Ok(Some(value));
+            }
+            let found = table.get(key, NEWEST, lookup.hash);
+            if let Some(newest) = found.map_err(|error| read_error(table, &error))? {
+                let value = (!newest.is_tombstone()).then_some(newest.value);
+                return Ok(value.map(|value| rows.offer(lookup, table.id(), &value)));
             }
         }
         Ok(None)
@@ -143,9 +151,10 @@ mod tests {
     use std::sync::mpsc;
     use std::thread;
 
-    use lsm_tree::{Config, SequenceNumberCounter, ValueType};
+    use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
 
     use super::*;
+    use crate::store::engine::Table;
 
     fn add(tree: &Tree, number: u64, kind: ValueType) {
         let entry = InternalValue::from_components("key", number.to_string(), number, kind);
@@ -155,7 +164,8 @@ mod tests {
     }
 
     fn found(tree: &Tree) -> Option<Vec<u8>> {
-        tree.tables().get(b"key").unwrap().map(|found| found.value.to_vec())
+        let found = tree.tables().get(Lookup::new(Table::Records, b"key"), &RowCache::new(1 << 10));
+        found.unwrap().map(Vec::from)
     }
 
     #[test]

@@ -30,6 +30,7 @@ use super::Table;
 use super::checkpoint::Checkpoint;
 use super::memtable::{Entries, Key, Memtable};
 use super::merge::Source;
+use super::row_cache::{Lookup, RowCache};
 use super::table_list::{NEWEST, Tree};
 use super::tree_files::{TreeFiles, is_newest_list};
 use crate::store::{OpenError, StoreConfig, StoreError};
@@ -52,6 +53,7 @@ const MIN_SHARED: usize = 1_000;
 /// A tree for each [`Table`].
 pub(super) struct Tables {
     trees: [Tree; Table::ALL.len()],
+    rows: RowCache,
     /// Counts what is written out: of a key in several tables the highest number is the newest.
     numbers: SequenceNumberCounter,
     table_bytes: u64,
@@ -63,7 +65,8 @@ pub(super) struct Tables {
 impl Tables {
     pub(super) fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
         let numbers = SequenceNumberCounter::default();
-        let cache = Arc::new(Cache::with_capacity_bytes(config.cache_bytes));
+        let rows = RowCache::new(config.cache_bytes / 2);
+        let blocks = Arc::new(Cache::with_capacity_bytes(config.cache_bytes / 2));
         let max_open = open_files::at_most(MAX_OPEN_TABLES, Purpose::Tables);
         let descriptors = Arc::new(DescriptorTable::new(max_open));
         let open = |table: Table| {
@@ -75,7 +78,7 @@ impl Tables {
                 BloomConstructionPolicy::BitsPerKey(10.0),
             ];
             Config::new(&dir, numbers.clone(), SequenceNumberCounter::default())
-                .use_cache(Arc::clone(&cache))
+                .use_cache(Arc::clone(&blocks))
                 .use_descriptor_table(Some(Arc::clone(&descriptors)))
                 .filter_policy(FilterPolicy::new(filters.map(FilterPolicyEntry::Bloom)))
                 .data_block_restart_interval_policy(RestartIntervalPolicy::new([10, 16]))
@@ -89,13 +92,11 @@ impl Tables {
         numbers.fetch_max(highest.map_or(1, |highest| highest + 1));
         // Small tables, so that one compaction is small.
         let (table_bytes, writing) = (config.memtable_bytes, RwLock::default());
-        Ok(Self { trees, numbers, table_bytes, writing, n_compactions: AtomicU64::new(0) })
+        Ok(Self { trees, rows, numbers, table_bytes, writing, n_compactions: AtomicU64::new(0) })
     }
 
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
-        let found = self.trees[table as usize].tables().get(key)?;
-        // It may be kept, and a part of a block keeps all of it.
-        Ok(found.map(|found| Bytes::copy_from_slice(&found.value)))
+        self.trees[table as usize].tables().get(Lookup::new(table, key), &self.rows)
     }
 
     /// See [`TableList::scan`](super::table_list::TableList::scan).

@@ -81,10 +81,10 @@ proptest! {
                     engine = open(dir.path());
                 }
             }
-        }
-        for key in (0..192).map(key) {
-            let found = engine.get(Table::Records, key.as_bytes()).unwrap();
-            prop_assert_eq!(found.as_deref(), model.get(&key).map(String::as_bytes));
+            for key in (0..192).map(key) {
+                let found = engine.get(Table::Records, key.as_bytes()).unwrap();
+                prop_assert_eq!(found.as_deref(), model.get(&key).map(String::as_bytes));
+            }
         }
         prop_assert_eq!(all(&engine), model.into_iter().collect::<Vec<_>>());
     }
@@ -127,6 +127,38 @@ fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
     let changes: Vec<_> = keys.iter().map(|key| put(key, value)).collect();
     (0..n_tables).for_each(|_| write_out(&tables, &changes));
     (dir, tables)
+}
+
+#[test]
+fn a_value_that_was_read_is_shared_until_a_newer_table_or_a_compaction_replaces_it() {
+    let (_dir, tables) = new_tables();
+    let read = || tables.get(Table::Records, b"key").unwrap();
+    for (change, value) in
+        [(put("key", "1"), Some("1")), (put("key", "2"), Some("2")), (remove("key"), None)]
+    {
+        write_out(&tables, &[change]);
+        let first = read();
+        assert_eq!(first.as_deref(), value.map(str::as_bytes));
+        write_out(&tables, &[put("a", ""), put("z", "")]);
+        assert_eq!(read().map(|it| it.as_ptr()), first.as_ref().map(|it| it.as_ptr()));
+    }
+    // The tombstone goes, and so does the table of the value that is still in the cache.
+    let mut pass = tables::Pass::default();
+    while tables.reclaim(&mut pass).unwrap() {}
+    assert_eq!(read(), None);
+}
+
+#[test]
+fn a_memtable_counts_the_newest_value_of_a_key() {
+    let memtable = Memtable::new(0);
+    memtable.apply(&[remove("key")]);
+    let n_bytes = memtable.n_bytes();
+    for value in ["one", "two", "three", ""] {
+        memtable.apply(&[put("key", value)]);
+        let found = memtable.get(Table::Records, &memtable::Key::new(b"key"));
+        assert_eq!(found, Some(Some(value.into())));
+        assert_eq!(memtable.n_bytes(), n_bytes + value.len() as u64);
+    }
 }
 
 #[test]
