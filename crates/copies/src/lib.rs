@@ -7,8 +7,10 @@
 
 mod amnesia;
 mod followers;
+mod guard;
 mod id;
 mod lease;
+mod log;
 mod members;
 mod message;
 mod pacing;
@@ -22,7 +24,9 @@ mod tests;
 
 pub use amnesia::{Amnesia, LastEntry};
 pub use followers::Follower;
+pub use guard::LogFault;
 pub use id::{CopyId, copy_id};
+pub use log::{Log, Write};
 pub use message::{
     MessageError, decode as decode_message, decode_members, encode as encode_message,
     encode_members,
@@ -32,6 +36,6 @@ pub use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, Message
 pub use raft::{
     Error as RaftError, GetEntriesContext, RaftState, Result as RaftResult, Storage, StorageError,
 };
-pub use server_copy::{Forgotten, Log, Proposed, ServerCopy, StartError, Write, Writing};
+pub use server_copy::{Proposed, ServerCopy, StartError, Writing};
 pub use succession::{Fitness, Resignation, Trouble, is_spare, resignation, successor};
 pub use timing::TICK;

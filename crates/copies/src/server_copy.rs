@@ -5,14 +5,16 @@ use std::io;
 use std::time::Duration;
 
 use planted::Bug;
-use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Message, MessageType, Snapshot};
-use raft::{Config, RawNode, Ready, SnapshotStatus, StateRole, Storage};
+use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType};
+use raft::{Config, INVALID_ID, RawNode, Ready, SnapshotStatus, StateRole};
 
 use crate::followers::{Follower, Followers};
+use crate::guard::{self, LogFault};
 use crate::lease::Lease;
+use crate::log::{Log, Write, committed_change};
 use crate::pacing::{MAX_UNANSWERED, Pacing};
 use crate::timing::{
-    CAMPAIGN_TICKS, CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_HASTE, TICK,
+    CAMPAIGN_TICKS, CONFIRM_EACH, ELECTION_TICKS, HEARTBEAT_TICKS, PRE_VOTE_HASTE, PROMISE, TICK,
 };
 use crate::{CopyId, members};
 
@@ -20,34 +22,6 @@ use crate::{CopyId, members};
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 /// Bytes of entries that are applied at once, at least one entry.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
-
-/// The disk of a copy: tables, which hold what entries up to some index have changed, the log from
-/// there on, and for whom the copy has voted. As [`Storage`] it gives the members of the group as
-/// the tables have them, and the tables as a [`Snapshot`]: its data says to another copy's host how
-/// to get them.
-pub trait Log: Storage {
-    /// The last entry whose changes are in the tables.
-    fn in_tables(&self) -> u64;
-
-    /// Writes what a copy has to know after a restart.
-    ///
-    /// # Errors
-    /// Nobody knows what is on disk: the copy must not go on.
-    fn write(&mut self, write: &Write) -> io::Result<()>;
-}
-
-/// What is written at once.
-#[derive(Debug, Default)]
-pub struct Write {
-    /// Tables of another copy, which take the place of all that was there.
-    pub tables: Option<Snapshot>,
-    /// The term, the vote and what is committed, where any of them has changed.
-    pub state: Option<HardState>,
-    /// The first one takes its place in the log, and what followed there is gone.
-    pub entries: Vec<Entry>,
-    /// Whether it has to be on disk before others hear of it.
-    pub syncs: bool,
-}
 
 /// Where a proposed entry will be, if it is committed. Another entry that is committed at this
 /// index has another term, and takes its place.
@@ -70,20 +44,20 @@ pub enum StartError {
     Write(#[from] io::Error),
 }
 
-/// This copy does not have what it has confirmed before, so its votes are worth nothing. What is
-/// left of it can go on as a new copy.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("a copy has lost entries that it had confirmed")]
-pub struct Forgotten;
-
 /// See the module.
 ///
 /// Its host calls [`ServerCopy::begin_write`] once it has told what there is, and again after each
 /// [`ServerCopy::end_write`], until there is nothing to write.
 pub struct ServerCopy<L: Log> {
     node: RawNode<L>,
-    started: Duration,
+    /// Until then it votes for nobody, since a leader's lease may rest on its answer. The library
+    /// has such a rule too, but drops it at any message of a later term.
+    promised_until: Duration,
     ticked: Duration,
+    /// The term and the vote on disk.
+    stored_vote: (u64, CopyId),
+    /// The leader's last append showed that entries are missing here.
+    lacks_entries: bool,
     /// Both begin anew each time that this copy does not lead.
     lease: Lease,
     followers: Followers,
@@ -119,9 +93,20 @@ impl<L: Log> ServerCopy<L> {
             ..Config::default()
         };
         let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&config, log, &logger)?;
-        let (lease, followers, pacing) = Default::default();
-        let mut copy = Self { node, started: now, ticked: now, lease, followers, pacing };
+        let committed_change = committed_change(&log);
+        let mut node = RawNode::new(&config, log, &logger)?;
+        node.raft.raft_log.commit_to(committed_change);
+        let mut copy = Self {
+            // It may have confirmed a leader just before it was started, and does not know that.
+            promised_until: if planted::is(Bug::VoteAfterStart) { now } else { now + PROMISE },
+            ticked: now,
+            stored_vote: (node.raft.term, node.raft.vote),
+            lacks_entries: false,
+            lease: Lease::default(),
+            followers: Followers::default(),
+            pacing: Pacing::default(),
+            node,
+        };
         copy.choose_timeout();
         // Only then it knows who belongs to the group.
         let mut committed = Vec::new();
@@ -215,9 +200,11 @@ impl<L: Log> ServerCopy<L> {
         self.node.ping();
     }
 
-    /// Whether it has all that was committed before the present leader's term.
+    /// Whether it has all that the present leader is known to have committed, which includes all of
+    /// earlier terms.
     pub fn has_caught_up(&self) -> bool {
-        self.leader().is_some() && self.node.raft.commit_to_current_term()
+        let keeps_up = self.leads() || (self.leader().is_some() && !self.lacks_entries);
+        keeps_up && self.node.raft.commit_to_current_term()
     }
 
     /// Takes note of the time. To be called at least once a [`TICK`].
@@ -244,34 +231,43 @@ impl<L: Log> ServerCopy<L> {
     /// Takes a message from another copy.
     ///
     /// # Errors
-    /// The message shows that this copy has [`Forgotten`] something, and it must end.
-    pub fn receive(&mut self, message: Message, now: Duration) -> Result<(), Forgotten> {
+    /// The message shows that this copy's log is wrong, and it must end.
+    pub fn receive(&mut self, mut message: Message, now: Duration) -> Result<(), LogFault> {
+        use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
         // Else time that passed before it would count as silence after it.
         self.tick(now);
-        let (kind, raft) = (message.get_msg_type(), &self.node.raft);
-        // It names nothing as committed there that this copy has not confirmed.
-        let names_committed = kind == MessageType::MsgHeartbeat && message.term >= raft.term;
-        if names_committed && message.commit > raft.raft_log.last_index() {
-            return Err(Forgotten);
-        }
-        let asks_for_vote =
-            matches!(kind, MessageType::MsgRequestVote | MessageType::MsgRequestPreVote);
-        // It may have confirmed a leader just before it was started, and does not know that.
-        let is_new = now < self.started + ELECTION_TICKS * TICK;
-        // A leader gives up its lease before it has another copy ask.
-        let is_handover = message.context == raft::CAMPAIGN_TRANSFER;
-        if asks_for_vote && is_new && !is_handover && !planted::is(Bug::VoteAfterStart) {
+        let (kind, from, raft) = (message.msg_type, message.from, &self.node.raft);
+        if !guard::is_valid(&message, raft) || self.would_break_promise(&message, now) {
             return Ok(());
         }
-        let from = message.from;
+        let is_from_leader =
+            matches!(kind, MsgAppend | MsgHeartbeat | MsgSnapshot) && message.term >= raft.term;
+        if is_from_leader {
+            guard::compare_logs(&mut message, &raft.raft_log)?;
+            if !planted::is(Bug::PromiseLeftToLibrary) {
+                self.promised_until = now + PROMISE;
+            }
+        }
+        let needed = message.index.max(message.commit);
         // Of an earlier term, or from a copy that is gone.
         let _ = self.node.step(message);
+        if is_from_leader && kind == MsgAppend {
+            self.lacks_entries = self.node.raft.raft_log.last_index() < needed;
+        }
         if matches!(kind, MessageType::MsgAppendResponse | MessageType::MsgHeartbeatResponse) {
             self.followers.heard(from, &self.node.raft, now);
             self.pacing.heard(from, &self.node.raft);
         }
         self.choose_timeout();
         Ok(())
+    }
+
+    fn would_break_promise(&self, message: &Message, now: Duration) -> bool {
+        use MessageType::{MsgRequestPreVote, MsgRequestVote};
+        // A leader gives up its lease before it has another copy ask.
+        let is_handover = message.context == raft::CAMPAIGN_TRANSFER;
+        let asks_for_vote = matches!(message.msg_type, MsgRequestVote | MsgRequestPreVote);
+        asks_for_vote && now < self.promised_until && !is_handover
     }
 
     /// Proposes an entry, which must not be empty. `None` where this copy does not lead, is about
@@ -334,11 +330,14 @@ impl<L: Log> ServerCopy<L> {
             return None;
         }
         let mut ready = self.node.ready();
-        let mut messages = ready.take_messages();
+        let state =
+            ready.hs().filter(|state| (state.term, state.vote) != self.stored_vote).cloned();
+        // A sole voter leads before its term is on disk, and must not use that term twice.
+        let mut messages = if state.is_none() { ready.take_messages() } else { Vec::new() };
         if planted::is(Bug::ConfirmBeforeSync) {
             messages.extend(ready.take_persisted_messages());
         }
-        let state = ready.hs().cloned().map(|mut state| {
+        let state = state.map(|mut state| {
             if planted::is(Bug::VoteForgotten) {
                 state.vote = 0;
             }
@@ -346,23 +345,26 @@ impl<L: Log> ServerCopy<L> {
         });
         let tables = Some(ready.snapshot().clone()).filter(|tables| !tables.is_empty());
         let entries = ready.take_entries();
-        let write = Write { tables, state, entries, syncs: ready.must_sync() };
+        let write = Write { state, tables, entries };
         Some((Writing { write, ready }, messages))
     }
 
     /// Writes, which takes as long as the disk does. Gives the messages that had to wait for that,
-    /// and the entries that are committed, to be applied at once; some may be empty.
+    /// and the entries that are committed, to be applied at once; some may be empty. Not for a
+    /// write with tables: the host calls [`Write::store`] for that, and starts the copy again.
     ///
     /// # Errors
-    /// As [`Log::write`].
+    /// Nobody knows what is on disk: the copy must not go on.
     pub fn end_write(
         &mut self,
         writing: Writing,
         now: Duration,
     ) -> io::Result<(Vec<Message>, Vec<Entry>)> {
         let Writing { write, mut ready } = writing;
-        self.node.mut_store().write(&write)?;
-        let mut messages = ready.take_persisted_messages();
+        write.store(self.log())?;
+        self.stored_vote = write.state.map_or(self.stored_vote, |state| (state.term, state.vote));
+        let mut messages = ready.take_messages();
+        messages.extend(ready.take_persisted_messages());
         let mut committed = ready.take_committed_entries();
         let reads = ready.take_read_states();
         let mut done = self.node.advance_append(ready);
@@ -372,6 +374,10 @@ impl<L: Log> ServerCopy<L> {
         self.node.advance_apply();
         if !self.leads() {
             (self.lease, self.followers) = Default::default();
+        }
+        if !reads.is_empty() && !self.members().voters.contains(&self.id()) {
+            // It is about to be removed, and a sole voter that remains waits for nobody.
+            self.lease.give_up();
         }
         for read in reads {
             let number = read.request_ctx.try_into().map(u64::from_be_bytes).unwrap_or_default();
@@ -401,11 +407,22 @@ impl<L: Log> ServerCopy<L> {
             self.node.apply_conf_change(&change).map_err(io::Error::other)?;
             has_changed = true;
         }
-        if has_changed {
-            let state = Some(self.node.raft.hard_state());
-            self.node.mut_store().write(&Write { state, syncs: true, ..Write::default() })?;
+        if !has_changed {
+            return Ok(());
         }
-        Ok(())
+        let raft = &mut self.node.raft;
+        // It has inherited its own removal from an earlier leader. The library would let it lead
+        // on, confirm reads without a quorum, and panic at the next commit.
+        if raft.state == StateRole::Leader
+            && !raft.promotable()
+            && !planted::is(Bug::RemovedLeaderStays)
+        {
+            let term = raft.term;
+            raft.become_follower(term, INVALID_ID);
+        }
+        let committed = raft.raft_log.committed;
+        self.log().sync()?;
+        self.log().store_commit(committed)
     }
 
     /// The library would draw it by chance. Here the copies take turns, term by term, which is also

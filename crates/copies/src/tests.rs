@@ -1,10 +1,15 @@
-//! Three copies in a world that a seed makes: each answer that a client got can be explained.
+//! Replicas in a world that a seed makes: each answer that a client got can be explained.
 
+mod crashes;
 mod disk;
+mod faults;
 mod group;
+mod guard;
 mod host;
+mod invariants;
 mod lease;
 mod members;
+mod network;
 mod pacing;
 mod succession;
 mod votes;
@@ -13,7 +18,7 @@ mod world;
 use world::World;
 
 /// How many worlds a test run goes through. `COPIES_SEEDS` asks for others, such as `0..10000`.
-const SEEDS: std::ops::Range<u64> = 0..100;
+const SEEDS: std::ops::Range<u64> = 0..150;
 
 fn seeds() -> std::ops::Range<u64> {
     let Ok(asked) = std::env::var("COPIES_SEEDS") else { return SEEDS };
@@ -23,24 +28,20 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn what_clients_see_is_linearizable_while_hosts_die_and_clocks_differ() {
-    let mut n_new_copies = 0;
+    let (mut n_new_copies, mut failed) = (0, Vec::new());
     for seed in seeds() {
-        let mut world = World::new(seed);
-        if let Err(error) = world.run() {
-            panic!("seed {seed}: {error}");
+        match std::panic::catch_unwind(|| World::new(seed).run().n_filled) {
+            Ok(n_filled) => n_new_copies += n_filled,
+            Err(_) => failed.push(seed),
         }
-        n_new_copies += world.n_filled;
     }
-    assert!(n_new_copies > 0, "no copy got tables of another one");
+    assert!(failed.is_empty(), "these seeds fail, for the reasons above: {failed:?}");
+    assert!(n_new_copies > 0 || seeds() != SEEDS, "no copy got tables of another one");
 }
 
 #[test]
 fn a_seed_makes_the_same_world_each_time() {
-    let history = |seed| {
-        let mut world = World::new(seed);
-        world.run().unwrap();
-        world.history
-    };
+    let history = |seed| World::new(seed).run().history;
     assert_eq!(history(7), history(7));
     assert_ne!(history(7), history(8));
 }

@@ -1,14 +1,16 @@
 //! Pure. How long copies wait for each other.
 //!
-//! A copy that has heard from a leader votes for nobody else for [`ELECTION_TICKS`]. So a leader
+//! A copy that has heard from a leader votes for nobody else for [`PROMISE`]. So a leader
 //! that a majority has confirmed is the only one for that time, counted from when it asked.
 
 use std::time::Duration;
 
 /// The least time that makes a difference.
 pub const TICK: Duration = Duration::from_millis(50);
-/// For so many ticks after it has heard from a leader, a copy votes for nobody else.
+/// The library's election timeout. A leader steps down if no quorum has answered for so long.
 pub(crate) const ELECTION_TICKS: u32 = 20;
+/// For so long after it has heard from a leader, a copy votes for nobody else.
+pub(crate) const PROMISE: Duration = TICK.saturating_mul(ELECTION_TICKS);
 /// After so many the first, second and third copy want to lead: when the others are free to vote,
 /// and so far apart that they do not split the votes.
 pub(crate) const CAMPAIGN_TICKS: [usize; 3] = [22, 25, 28];
@@ -30,6 +32,7 @@ pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
 /// For so long the copy on a server's own host has to be complete before it leads again.
 pub(crate) const CALM: Duration = Duration::from_secs(120);
 
-/// The last tick may come just after the leader was heard, and clocks may run a tenth apart.
-const MIN_SILENCE_MS: u128 = TICK.as_millis() * (ELECTION_TICKS as u128 - 1);
-const _: () = assert!(LEASE.as_millis() * 110 <= MIN_SILENCE_MS * 100);
+// Clocks may run a tenth apart.
+const _: () = assert!(LEASE.as_millis() * 110 <= PROMISE.as_millis() * 100);
+// Nor does a copy vote for itself, even if the first tick comes just after the leader was heard.
+const _: () = assert!(PROMISE.as_millis() <= TICK.as_millis() * (CAMPAIGN_TICKS[0] as u128 - 1));

@@ -11,8 +11,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use copies::{
-    CopyId, Entry, Log as _, Message, MessageType, Proposals, Resignation, ServerCopy, StartError,
-    TICK, Trouble, is_spare, resignation, successor,
+    CopyId, Entry, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
+    Trouble, is_spare, resignation, successor,
 };
 use shell::clock::since_boot;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -211,7 +211,7 @@ impl Member {
         }
         match self.copy.receive(message, since_boot()) {
             Ok(()) => Ok(()),
-            Err(forgotten) => self.begin_empty(&forgotten.to_string()),
+            Err(fault) => self.begin_empty(&fault.to_string()),
         }
     }
 
@@ -332,10 +332,12 @@ impl Member {
                 if !leads || term != self.copy.term() =>
             {
                 if !self.ending.stop.is_cancelled() {
-                    let why = if term == self.copy.term() {
+                    let why = if term != self.copy.term() {
+                        "the others have held an election"
+                    } else if self.copy.members().voters.contains(&self.copy.id()) {
                         "no other copy answers"
                     } else {
-                        "the others have held an election"
+                        "it is being removed from its group"
                     };
                     tracing::warn!(term, "this copy leads no more: {why}");
                 }
@@ -378,7 +380,7 @@ impl Member {
             if writing.write.tables.is_some() {
                 tracing::info!("this copy begins anew with the files of the leader");
                 self.role = Role::Ended;
-                return self.copy.log().write(&writing.write);
+                return writing.write.store(self.copy.log());
             }
             self.send(messages);
             if !writing.write.entries.is_empty() {

@@ -121,6 +121,16 @@ bugs! {
     HangingLeaderStays = "hanging-leader-stays",
     /// The leadership is given to a copy that lags.
     LaggingSuccessor = "lagging-successor",
+    /// Only the library refuses votes during a lease, and a message of a later term ends that.
+    PromiseLeftToLibrary = "promise-left-to-library",
+    /// The commit index is stored with the term, before its entries, and is trusted at a start.
+    CommitBeforeEntries = "commit-before-entries",
+    /// A heartbeat commits whatever entries the follower has up to its commit index.
+    HeartbeatCommitsBlindly = "heartbeat-commits-blindly",
+    /// A leader that has been removed from its group goes on leading.
+    RemovedLeaderStays = "removed-leader-stays",
+    /// After a crash a replica goes by members that are two changes behind its own log.
+    TwoChangesBehind = "two-changes-behind",
 
     // Only the servers of `testing/model` can make these.
     /// Decisions are durable before what they rely on is.

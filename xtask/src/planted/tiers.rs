@@ -68,6 +68,11 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::DeposedLeaderFinishes
         | Bug::HangingLeaderStays
         | Bug::LaggingSuccessor
+        | Bug::PromiseLeftToLibrary
+        | Bug::CommitBeforeEntries
+        | Bug::HeartbeatCommitsBlindly
+        | Bug::RemovedLeaderStays
+        | Bug::TwoChangesBehind
         | Bug::ConfirmBeforeSync => &[Unit("copies")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {

@@ -1,133 +1,247 @@
-//! The disk of a copy in memory. It outlives the process, and what was being written when that died
-//! may be there in part.
+//! The disk of a copy in memory. It outlives the process, which can die before any single write or
+//! sync, and a power cut takes what was not synced.
 
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
 
 use judge::random::Random;
-use raft::eraftpb::{ConfState, Entry, Snapshot};
-use raft::storage::MemStorage;
+use raft::eraftpb::{ConfState, Entry, EntryType, HardState, Snapshot};
 use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
-use crate::{CopyId, Log, Write};
+use crate::{CopyId, LastEntry, Log};
 
 /// A handle on it; clones are the same disk.
 #[derive(Clone)]
-pub(super) struct Disk {
-    log: MemStorage,
-    tables: Rc<RefCell<Snapshot>>,
+pub(super) struct Disk(Rc<RefCell<Files>>);
+
+#[derive(Default)]
+struct Files {
+    /// Whether appends return before they are synced.
+    is_everysec: bool,
+    /// So many more writes and syncs succeed.
+    crashes_after: Option<u32>,
+    /// Always durable.
+    tables: Snapshot,
+    /// The entry before the first one of the log.
+    before: LastEntry,
+    /// What the process reads.
+    cached: Content,
+    /// What outlives a power cut.
+    durable: Content,
+    /// The appends since the last sync.
+    unsynced: Vec<Entry>,
+}
+
+#[derive(Clone, Default)]
+struct Content {
+    state: HardState,
+    log: Vec<Entry>,
+}
+
+impl Content {
+    fn put(&mut self, entry: Entry) {
+        self.log.truncate(self.log.partition_point(|it| it.index < entry.index));
+        self.log.push(entry);
+    }
+}
+
+impl Files {
+    /// Comes before each write and each sync.
+    fn step(&mut self) -> io::Result<()> {
+        if let Some(n_left) = &mut self.crashes_after {
+            *n_left = n_left.checked_sub(1).ok_or(io::ErrorKind::Interrupted)?;
+        }
+        Ok(())
+    }
+
+    fn store(&mut self, state: HardState) -> io::Result<()> {
+        self.step()?;
+        self.cached.state = state.clone();
+        self.step()?;
+        self.durable.state = state;
+        Ok(())
+    }
+
+    fn sync_log(&mut self) {
+        self.unsynced.drain(..).for_each(|entry| self.durable.put(entry));
+    }
+
+    fn last_of(&self, content: &Content) -> LastEntry {
+        content.log.last().map_or(self.before, |entry| (entry.term, entry.index))
+    }
+
+    fn entry(&self, index: u64) -> Option<&Entry> {
+        self.cached.log.get(index.checked_sub(self.before.1 + 1)? as usize)
+    }
 }
 
 impl Disk {
     /// With the first members of the group.
     pub(super) fn new(group: &[CopyId]) -> Self {
-        let log = MemStorage::new_with_conf_state((group.to_vec(), Vec::new()));
-        Self { log, tables: Rc::default() }
+        let mut files = Files::default();
+        files.tables.mut_metadata().mut_conf_state().voters = group.to_vec();
+        Self(Rc::new(RefCell::new(files)))
+    }
+
+    pub(super) fn with_everysec(self, is_everysec: bool) -> Self {
+        self.0.borrow_mut().is_everysec = is_everysec;
+        self
+    }
+
+    /// So many more writes and syncs succeed, and none after them; `None` for all.
+    pub(super) fn crash_after(&self, n_steps: Option<u32>) {
+        self.0.borrow_mut().crashes_after = n_steps;
+    }
+
+    /// For a new process, which syncs what it finds.
+    pub(super) fn open(&self) -> Self {
+        let files = &mut *self.0.borrow_mut();
+        files.sync_log();
+        files.durable.state = files.cached.state.clone();
+        self.clone()
+    }
+
+    /// Of the unsynced writes, the vote may stay, and the entries up to somewhere.
+    pub(super) fn cut_power(&self, random: &mut Random) {
+        let files = &mut *self.0.borrow_mut();
+        let n_kept = random.below(files.unsynced.len() as u32 + 1);
+        files.unsynced.truncate(if random.once_in(2) { 0 } else { n_kept as usize });
+        files.sync_log();
+        if random.once_in(2) {
+            files.durable.state = files.cached.state.clone();
+        }
+        files.cached = files.durable.clone();
+    }
+
+    /// The term and vote, and the last index, that would outlive a power cut.
+    pub(super) fn durable(&self) -> (HardState, u64) {
+        let files = self.0.borrow();
+        (files.durable.state.clone(), files.last_of(&files.durable).1)
+    }
+
+    pub(super) fn last_entry(&self) -> LastEntry {
+        let files = self.0.borrow();
+        files.last_of(&files.cached)
     }
 
     /// The value of the register in the tables.
     pub(super) fn value(&self) -> u64 {
-        value(&self.tables.borrow())
+        self.0.borrow().tables.data[..].try_into().map(u64::from_be_bytes).unwrap_or_default()
     }
 
-    /// Writes tables with what was applied up to this entry. The log before it goes.
+    /// Writes tables with what was applied up to this entry.
     pub(super) fn write_tables(&self, value: u64, applied: u64, members: ConfState) {
-        if applied <= self.in_tables() {
-            return;
-        }
-        let mut tables =
-            Snapshot { data: value.to_be_bytes().to_vec().into(), ..Snapshot::default() };
-        let about = tables.mut_metadata();
-        (about.index, about.term) = (applied, self.log.term(applied).unwrap());
-        about.set_conf_state(members.clone());
-        self.tables.replace(tables);
-        let mut log = self.log.wl();
-        log.set_conf_state(members);
-        let state = log.mut_hard_state();
-        state.commit = state.commit.max(applied);
-        log.compact(applied).unwrap();
+        let term = self.term(applied).unwrap();
+        let files = &mut *self.0.borrow_mut();
+        files.sync_log();
+        files.tables.data = value.to_be_bytes().to_vec().into();
+        let about = files.tables.mut_metadata();
+        (about.index, about.term) = (applied, term);
+        about.set_conf_state(members);
     }
 
-    /// The process died during this write, which came to disk from its begin up to somewhere.
-    pub(super) fn tear(&mut self, write: &Write, random: &mut Random) {
-        let n_entries = u32::try_from(write.entries.len()).unwrap();
-        let kept = random.below(n_entries + 2);
-        if let Some(n_kept) = kept.checked_sub(1) {
-            let entries = write.entries[..n_kept as usize].to_vec();
-            let (tables, state) = (write.tables.clone(), write.state.clone());
-            self.write(&Write { tables, state, entries, syncs: true }).unwrap();
+    /// Drops the entries that the tables hold.
+    pub(super) fn compact(&self) {
+        let files = &mut *self.0.borrow_mut();
+        let about = files.tables.get_metadata();
+        files.before = (about.term, about.index);
+        for content in [&mut files.cached, &mut files.durable] {
+            content.log.retain(|entry| entry.index > about.index);
         }
     }
-
-    /// What all copies have to agree on, as far as it is still in the log.
-    pub(super) fn committed(&self) -> Vec<Entry> {
-        let commit = self.initial_state().unwrap().hard_state.commit;
-        let first = self.log.first_index().unwrap();
-        let context = GetEntriesContext::empty(false);
-        if commit < first {
-            return Vec::new();
-        }
-        self.log.entries(first, commit + 1, None, context).unwrap()
-    }
-}
-
-pub(super) fn value(tables: &Snapshot) -> u64 {
-    tables.data[..].try_into().map(u64::from_be_bytes).unwrap_or_default()
 }
 
 impl Log for Disk {
     fn in_tables(&self) -> u64 {
-        self.tables.borrow().get_metadata().index
+        self.0.borrow().tables.get_metadata().index
     }
 
-    fn write(&mut self, write: &Write) -> io::Result<()> {
-        let mut log = self.log.wl();
-        if let Some(tables) = &write.tables {
-            log.apply_snapshot(tables.clone()).map_err(io::Error::other)?;
-            self.tables.replace(tables.clone());
+    fn membership_changes(&self) -> Vec<u64> {
+        let files = self.0.borrow();
+        let changes = files.cached.log.iter().filter(|it| it.entry_type != EntryType::EntryNormal);
+        changes.map(|entry| entry.index).filter(|index| *index > self.in_tables()).collect()
+    }
+
+    fn stored_commit(&self) -> u64 {
+        self.0.borrow().cached.state.commit
+    }
+
+    fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()> {
+        let commit = self.stored_commit();
+        self.0.borrow_mut().store(HardState { term, vote, commit, ..HardState::default() })
+    }
+
+    fn store_commit(&mut self, commit: u64) -> io::Result<()> {
+        assert!(commit <= self.durable().1, "the commit index is on disk before its entries");
+        let files = &mut *self.0.borrow_mut();
+        files.store(HardState { commit, ..files.cached.state.clone() })
+    }
+
+    fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
+        for entry in entries {
+            let files = &mut *self.0.borrow_mut();
+            assert!(entry.term <= files.durable.state.term, "an entry is on disk before its term");
+            files.step()?;
+            files.cached.put(entry.clone());
+            files.unsynced.push(entry.clone());
         }
-        if let Some(state) = &write.state {
-            log.set_hardstate(state.clone());
-        }
-        log.append(&write.entries).map_err(io::Error::other)
+        let is_everysec = self.0.borrow().is_everysec;
+        if is_everysec { Ok(()) } else { self.sync() }
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        let files = &mut *self.0.borrow_mut();
+        files.step().map(|()| files.sync_log())
+    }
+
+    fn install(&mut self, tables: &Snapshot) -> io::Result<()> {
+        let (files, about) = (&mut *self.0.borrow_mut(), tables.get_metadata());
+        assert!(about.term <= files.durable.state.term, "tables are on disk before their term");
+        files.step()?;
+        (files.tables, files.before) = (tables.clone(), (about.term, about.index));
+        (files.cached.log, files.durable.log, files.unsynced) = Default::default();
+        Ok(())
     }
 }
 
 impl Storage for Disk {
     fn initial_state(&self) -> Result<RaftState> {
-        // What is committed beyond the end of the log was not written any more.
-        let mut state = self.log.initial_state()?;
-        state.hard_state.commit = state.hard_state.commit.min(self.log.last_index()?);
-        Ok(state)
+        let files = self.0.borrow();
+        let hard_state = HardState { commit: self.in_tables(), ..files.cached.state.clone() };
+        Ok(RaftState::new(hard_state, files.tables.get_metadata().get_conf_state().clone()))
     }
 
     fn entries(
         &self,
         low: u64,
         high: u64,
-        max_size: impl Into<Option<u64>>,
-        context: GetEntriesContext,
+        _max_size: impl Into<Option<u64>>,
+        _context: GetEntriesContext,
     ) -> Result<Vec<Entry>> {
-        self.log.entries(low, high, max_size, context)
+        let files = self.0.borrow();
+        let entries = (low..high).map(|index| files.entry(index).cloned());
+        entries.collect::<Option<_>>().ok_or(Error::Store(StorageError::Compacted))
     }
 
     fn term(&self, index: u64) -> Result<u64> {
-        self.log.term(index)
+        let files = self.0.borrow();
+        let before = (index == files.before.1).then_some(files.before.0);
+        let term = files.entry(index).map(|entry| entry.term).or(before);
+        term.ok_or(Error::Store(StorageError::Compacted))
     }
 
     fn first_index(&self) -> Result<u64> {
-        self.log.first_index()
+        Ok(self.0.borrow().before.1 + 1)
     }
 
     fn last_index(&self) -> Result<u64> {
-        self.log.last_index()
+        Ok(self.last_entry().1)
     }
 
     fn snapshot(&self, index: u64, _to: u64) -> Result<Snapshot> {
-        let tables = self.tables.borrow().clone();
-        let is_new = tables.get_metadata().index >= index.max(1);
         let missing = Error::Store(StorageError::SnapshotTemporarilyUnavailable);
-        if is_new { Ok(tables) } else { Err(missing) }
+        let is_new = self.in_tables() >= index.max(1);
+        if is_new { Ok(self.0.borrow().tables.clone()) } else { Err(missing) }
     }
 }

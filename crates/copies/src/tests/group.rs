@@ -4,20 +4,23 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::disk::Disk;
-use crate::{CopyId, Forgotten, Message, ServerCopy, TICK};
+use crate::{CopyId, Entry, LogFault, Message, ServerCopy, TICK};
 
 /// See the module.
+#[derive(Default)]
 pub(super) struct Group {
     pub(super) copies: BTreeMap<CopyId, ServerCopy<Disk>>,
     pub(super) now: Duration,
-    /// Messages that a copy could not take.
-    pub(super) n_forgotten: usize,
+    /// Why copies could not take messages.
+    pub(super) faults: Vec<LogFault>,
+    /// What each has applied since its start.
+    pub(super) applied: BTreeMap<CopyId, Vec<Entry>>,
 }
 
 impl Group {
     /// Of one copy, which leads.
     pub(super) fn new() -> Self {
-        let mut group = Self { copies: BTreeMap::new(), now: Duration::ZERO, n_forgotten: 0 };
+        let mut group = Self::default();
         group.start(1);
         group.pass(40);
         assert_eq!(group.voters(), [1]);
@@ -35,8 +38,18 @@ impl Group {
     }
 
     pub(super) fn start(&mut self, id: CopyId) {
-        let (copy, _) = ServerCopy::start(id, Disk::new(&[1]), self.now).unwrap();
+        self.start_with(id, &Disk::new(&[1]));
+    }
+
+    pub(super) fn start_with(&mut self, id: CopyId, disk: &Disk) {
+        let (copy, committed) = ServerCopy::start(id, disk.open(), self.now).unwrap();
         self.copies.insert(id, copy);
+        self.applied.insert(id, committed);
+    }
+
+    /// Ends the process of a copy, and gives its disk.
+    pub(super) fn kill(&mut self, id: CopyId) -> Disk {
+        self.copies.remove(&id).unwrap().log().clone()
     }
 
     pub(super) fn leader(&mut self) -> &mut ServerCopy<Disk> {
@@ -70,7 +83,9 @@ impl Group {
         let (copy, mut messages) = (self.copies.get_mut(&id).unwrap(), Vec::new());
         while let Some((writing, sent)) = copy.begin_write() {
             messages.extend(sent);
-            messages.extend(copy.end_write(writing, self.now).unwrap().0);
+            let (sent, committed) = copy.end_write(writing, self.now).unwrap();
+            messages.extend(sent);
+            self.applied.entry(id).or_default().extend(committed);
         }
         copy.pace(messages, self.now)
     }
@@ -78,8 +93,7 @@ impl Group {
     pub(super) fn deliver(&mut self, messages: Vec<Message>) {
         for message in messages {
             if let Some(copy) = self.copies.get_mut(&message.to) {
-                let taken = copy.receive(message, self.now);
-                self.n_forgotten += usize::from(taken == Err(Forgotten));
+                self.faults.extend(copy.receive(message, self.now).err());
             }
         }
     }

@@ -1,13 +1,17 @@
 //! A host with one copy and the register that it keeps. Its clock runs by itself, it may stand
 //! still, and what it has in memory goes with its process.
 
+use std::io;
 use std::time::Duration;
 
 use judge::random::Random;
-use raft::eraftpb::{Entry, Message};
+use raft::eraftpb::{Entry, EntryType, Message};
 
-use super::disk::{self, Disk};
-use crate::{CopyId, Proposed, ServerCopy, Writing};
+use super::disk::Disk;
+use crate::{CopyId, LogFault, Proposed, ServerCopy, StartError, Writing};
+
+/// That of the slowest clock, in millionths.
+pub(super) const MIN_CLOCK_RATE: u64 = 950_000;
 
 /// The number of an operation in the history.
 pub(super) type Asked = usize;
@@ -23,6 +27,8 @@ pub(super) enum Answer {
     Unknown,
 }
 
+pub(super) type Answers = Vec<(Asked, Answer)>;
+
 pub(super) struct Host {
     /// That of its disk.
     pub(super) id: CopyId,
@@ -35,12 +41,16 @@ pub(super) struct Host {
     pub(super) life: u32,
     /// It does nothing until then, whoever waits.
     pub(super) stands_until: u64,
+    /// Since a power cut with `everysec`, until it has caught up.
+    pub(super) may_have_forgotten: bool,
 }
 
 pub(super) struct Process {
-    copy: ServerCopy<Disk>,
+    pub(super) copy: ServerCopy<Disk>,
     writing: Option<Writing>,
     pub(super) inbox: Vec<Message>,
+    /// What it has applied since the world last looked.
+    pub(super) applied: Vec<Entry>,
     value: u64,
     writes: Vec<(Proposed, Asked)>,
     reads: Vec<(Duration, Asked)>,
@@ -49,42 +59,74 @@ pub(super) struct Process {
 impl Host {
     pub(super) fn new(id: CopyId, disk: Disk, random: &mut Random) -> Self {
         // Up to a tenth apart.
-        let clock_rate = 950_000 + u64::from(random.below(100_001));
-        Self { id, disk, clock_rate, process: None, life: 0, stands_until: 0 }
+        let clock_rate = MIN_CLOCK_RATE + u64::from(random.below(100_001));
+        Self {
+            id,
+            disk,
+            clock_rate,
+            process: None,
+            life: 0,
+            stands_until: 0,
+            may_have_forgotten: false,
+        }
     }
 
     pub(super) fn clock(&self, now: u64) -> Duration {
         Duration::from_micros(now * self.clock_rate / 1_000_000)
     }
 
-    pub(super) fn start(&mut self, now: u64) {
-        let started = ServerCopy::start(self.id, self.disk.clone(), self.clock(now));
-        let (copy, committed) = started.unwrap();
-        let (writes, reads) = (Vec::new(), Vec::new());
-        let (writing, inbox) = (None, Vec::new());
+    /// Fails where the process dies in one of its first writes.
+    pub(super) fn start(&mut self, now: u64) -> io::Result<()> {
+        let (copy, committed) = match ServerCopy::start(self.id, self.disk.open(), self.clock(now))
+        {
+            Err(StartError::Write(error)) => return Err(error),
+            started => started.unwrap(),
+        };
+        let (writing, inbox, applied, writes, reads) = Default::default();
         let value = self.disk.value();
-        let mut process = Process { copy, writing, inbox, value, writes, reads };
-        committed.iter().for_each(|entry| process.apply(entry, &mut Vec::new()));
+        let mut process = Process { copy, writing, inbox, applied, value, writes, reads };
+        committed.into_iter().for_each(|entry| process.apply(entry, &mut Vec::new()));
         self.process = Some(process);
         self.life += 1;
+        Ok(())
     }
 
-    /// Ends the process in the middle of whatever it does. Gives what nobody will answer.
-    pub(super) fn kill(&mut self, random: &mut Random) -> Vec<Asked> {
+    /// Ends the process. Gives what nobody will answer.
+    pub(super) fn stop(&mut self) -> Vec<Asked> {
+        self.disk.crash_after(None);
         let Some(process) = self.process.take() else { return Vec::new() };
-        if let Some(writing) = &process.writing {
-            self.disk.tear(&writing.write, random);
-        }
         let writes = process.writes.into_iter().map(|(_, asked)| asked);
         writes.chain(process.reads.into_iter().map(|(_, asked)| asked)).collect()
+    }
+
+    /// Its process, unless that is down, stands still or waits for the disk.
+    pub(super) fn free(&mut self, now: u64) -> Option<&mut Process> {
+        self.process.as_mut().filter(|process| self.stands_until <= now && !process.is_writing())
+    }
+
+    /// Its replica, if that thinks that it leads.
+    pub(super) fn leader(&self) -> Option<&ServerCopy<Disk>> {
+        self.process.as_ref().map(|process| &process.copy).filter(|copy| copy.leads())
+    }
+
+    /// Whether it runs, and knows exactly these voters, given in order.
+    pub(super) fn has_voters(&self, ids: &[CopyId]) -> bool {
+        self.process.as_ref().is_some_and(|process| process.copy.voters() == ids)
+    }
+
+    /// Whether it is about to write more than plain entries at the end of its log.
+    pub(super) fn has_unusual_write(&self) -> bool {
+        let writing = self.process.as_ref().and_then(|process| process.writing.as_ref());
+        writing.is_some_and(|Writing { write, .. }| {
+            let last = self.disk.last_entry().1;
+            let is_unusual =
+                |it: &Entry| it.index <= last || it.entry_type != EntryType::EntryNormal;
+            write.state.is_some() || write.tables.is_some() || write.entries.iter().any(is_unusual)
+        })
     }
 }
 
 impl Process {
-    pub(super) fn leads(&self) -> bool {
-        self.copy.leads()
-    }
-
     pub(super) const fn is_writing(&self) -> bool {
         self.writing.is_some()
     }
@@ -94,19 +136,24 @@ impl Process {
         self.writing.as_ref().is_some_and(|writing| writing.write.tables.is_some())
     }
 
-    /// Takes what came meanwhile, and notes the time. These are the copies that there are.
-    pub(super) fn wake(&mut self, now: Duration, copies: &[CopyId]) {
+    /// Takes what came meanwhile, and notes the time. The group is to consist of the `wanted`.
+    pub(super) fn wake(&mut self, now: Duration, wanted: &[CopyId]) -> Result<(), LogFault> {
         for message in std::mem::take(&mut self.inbox) {
-            self.copy.receive(message, now).unwrap();
+            self.copy.receive(message, now)?;
         }
         self.copy.tick(now);
-        self.copy.settle(copies);
-    }
-
-    /// Whether it leads these copies and no others.
-    pub(super) fn leads_all(&self, copies: &[CopyId]) -> bool {
-        let voters = self.copy.voters();
-        self.leads() && copies.iter().all(|id| voters.contains(id))
+        if wanted.contains(&self.copy.id()) {
+            self.copy.settle(wanted);
+        } else if self.copy.leads() {
+            let mut followers = self.copy.followers(now).into_iter();
+            match followers
+                .find(|it| it.votes && it.complete_for.is_some() && wanted.contains(&it.id))
+            {
+                Some(successor) => self.copy.hand_over(successor.id),
+                None => self.copy.settle(&[wanted, &[self.copy.id()]].concat()),
+            }
+        }
+        Ok(())
     }
 
     /// Whether it is taken.
@@ -117,7 +164,7 @@ impl Process {
     }
 
     pub(super) fn read(&mut self, asked: Asked, now: Duration) -> bool {
-        let leads = self.leads();
+        let leads = self.copy.leads();
         if leads {
             self.reads.push((now, asked));
             if !self.copy.may_answer(now, now) {
@@ -131,14 +178,6 @@ impl Process {
         disk.write_tables(self.value, self.copy.applied(), self.copy.members());
     }
 
-    pub(super) fn tables_lost(&mut self, to: CopyId) {
-        self.copy.tables_sent(to, false);
-    }
-
-    pub(super) fn hand_over(&mut self, to: CopyId) {
-        self.copy.hand_over(to);
-    }
-
     /// Begins to write, if there is anything. Gives what is sent at once.
     pub(super) fn begin_write(&mut self, now: Duration) -> Vec<Message> {
         let (writing, messages) = self.copy.begin_write().unzip();
@@ -146,22 +185,21 @@ impl Process {
         self.copy.pace(messages.unwrap_or_default(), now)
     }
 
-    /// The disk has done its work.
-    pub(super) fn end_write(&mut self, now: Duration) -> (Vec<Message>, Vec<(Asked, Answer)>) {
-        let Some(writing) = self.writing.take() else { return (Vec::new(), Vec::new()) };
-        if let Some(tables) = &writing.write.tables {
-            self.value = disk::value(tables);
+    /// The disk does its work, unless the process dies. After tables it has to start again.
+    pub(super) fn end_write(&mut self, now: Duration) -> io::Result<(Vec<Message>, Answers)> {
+        let (writing, mut answers) = (self.writing.take().unwrap(), Vec::new());
+        if writing.write.tables.is_some() {
+            return writing.write.store(self.copy.log()).map(|()| (Vec::new(), answers));
         }
-        let (messages, committed) = self.copy.end_write(writing, now).unwrap();
-        let mut answers = Vec::new();
-        for entry in &committed {
-            self.apply(entry, &mut answers);
-        }
-        (self.copy.pace(messages, now), answers)
+        let (messages, committed) = self.copy.end_write(writing, now)?;
+        committed.into_iter().for_each(|entry| self.apply(entry, &mut answers));
+        Ok((self.copy.pace(messages, now), answers))
     }
 
-    fn apply(&mut self, entry: &Entry, answers: &mut Vec<(Asked, Answer)>) {
-        if let Ok(value) = entry.data[..].try_into() {
+    fn apply(&mut self, entry: Entry, answers: &mut Answers) {
+        if entry.entry_type == EntryType::EntryNormal
+            && let Ok(value) = entry.data[..].try_into()
+        {
             self.value = u64::from_be_bytes(value);
         }
         self.writes.retain(|(proposed, asked)| {
@@ -172,11 +210,12 @@ impl Process {
             }
             proposed.index != entry.index
         });
+        self.applied.push(entry);
     }
 
     /// What can be answered by now without a write.
-    pub(super) fn answer(&mut self, now: Duration) -> Vec<(Asked, Answer)> {
-        if !self.leads() {
+    pub(super) fn answer(&mut self, now: Duration) -> Answers {
+        if !self.copy.leads() {
             let writes = self.writes.drain(..).map(|(_, asked)| asked);
             let reads = self.reads.drain(..).map(|(_, asked)| asked);
             return writes.chain(reads).map(|asked| (asked, Answer::Unknown)).collect();

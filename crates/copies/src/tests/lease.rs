@@ -44,3 +44,17 @@ fn a_stall_of_all_copies_ends_the_lease_and_not_the_leadership() {
     assert!(group.leader().may_answer(now, now));
     assert_eq!(group.leader().term(), term);
 }
+
+#[test]
+fn a_handover_that_has_timed_out_may_still_happen_so_the_lease_does_not_return() {
+    let mut group = Group::of_three();
+    group.pass(5);
+    group.leader().hand_over(2);
+    let late = group.said_by(1);
+    group.pass(60);
+    let leader = group.leader();
+    assert_eq!((leader.id(), leader.answers_until()), (1, None));
+    group.deliver(late);
+    group.pass(1);
+    assert_eq!(group.leader().id(), 2);
+}

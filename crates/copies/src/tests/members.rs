@@ -1,6 +1,7 @@
 //! Groups that grow, and get a new copy in the place of a lost one.
 
 use super::group::Group;
+use crate::{Log as _, LogFault, ServerCopy};
 
 #[test]
 fn one_copy_becomes_three_and_a_lost_one_is_replaced() {
@@ -35,10 +36,10 @@ fn a_copy_that_lost_its_disk_notices_and_does_not_go_on() {
     let mut group = Group::new();
     group.start(2);
     group.settle(&[1, 2]);
-    assert_eq!(group.n_forgotten, 0);
+    assert_eq!(group.faults, []);
     group.start(2);
     group.pass(5);
-    assert!(group.n_forgotten > 0);
+    assert!(group.faults.contains(&LogFault::Forgotten));
 }
 
 #[test]
@@ -64,4 +65,37 @@ fn voters_stay_while_a_copy_that_is_wanted_is_away() {
     group.copies.insert(2, away);
     group.settle(&[1, 2, 4]);
     assert_eq!(group.voters(), [1, 2, 4]);
+}
+
+#[test]
+fn a_leader_that_inherits_its_own_removal_has_no_lease_and_steps_down() {
+    let mut group = Group::of_three();
+    group.leader().settle(&[1]);
+    let change = group.said_by(1);
+    group.deliver(change);
+    let away = group.copies.remove(&1).unwrap();
+    group.pass(30);
+    let heir = group.leader().id();
+    group.copies.insert(1, away);
+    for _heartbeat in 0..3 {
+        group.copies.get_mut(&heir).unwrap().reached();
+        while group.talk() {
+            assert_eq!(group.copies[&heir].answers_until(), None);
+        }
+    }
+    assert_eq!(group.copies[&heir].voters(), [1]);
+    assert!(!group.copies[&heir].leads());
+    group.pass(30);
+    assert_eq!(group.leader().id(), 1);
+}
+
+#[test]
+fn a_replica_starts_at_most_one_membership_change_behind_its_log() {
+    let mut group = Group::of_three();
+    let mut disk = group.kill(1);
+    // As after a crash between the entries and the commit index.
+    disk.store_commit(0).unwrap();
+    let (copy, _) = ServerCopy::start(1, disk, group.now).unwrap();
+    assert!(!copy.leads(), "it takes itself for the only voter");
+    assert_eq!((copy.members().voters.len(), copy.members().voters_outgoing), (3, vec![1]));
 }

@@ -75,7 +75,7 @@ fn a_deposed_leader_finishes_nothing_that_it_had_begun() {
     group.pass(100);
     group.copies.insert(1, deposed);
     group.pass(20);
-    let committed = group.copies.get_mut(&1).unwrap().log().committed();
+    let committed = &group.applied[&1];
     assert!(committed.iter().any(|entry| entry.index == owned.unwrap().index));
     let released: Vec<_> = committed.iter().filter_map(|it| proposals.release(it)).collect();
     assert_eq!(released, ["receiving"]);

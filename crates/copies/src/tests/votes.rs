@@ -5,6 +5,7 @@ use std::time::Duration;
 use raft::eraftpb::{Message, MessageType};
 
 use super::disk::Disk;
+use crate::timing::PROMISE;
 use crate::{ServerCopy, TICK};
 
 const GROUP: [u64; 3] = [1, 2, 3];
@@ -42,4 +43,24 @@ fn a_copy_that_was_just_started_does_not_vote() {
     let mut copy = ServerCopy::start(1, Disk::new(&GROUP), Duration::ZERO).unwrap().0;
     assert!(!votes(&mut copy, 2, 5, TICK * 19));
     assert!(votes(&mut copy, 2, 5, TICK * 20));
+}
+
+#[test]
+fn no_message_of_a_later_term_ends_the_promise_to_a_leader() {
+    use MessageType::*;
+    for msg_type in
+        [MsgRequestPreVoteResponse, MsgRequestVoteResponse, MsgAppendResponse, MsgHeartbeatResponse]
+    {
+        let mut copy = ServerCopy::start(1, Disk::new(&GROUP), Duration::ZERO).unwrap().0;
+        let message =
+            |msg_type, from, term| Message { msg_type, from, to: 1, term, ..Message::default() };
+        let heard = PROMISE;
+        copy.receive(message(MsgHeartbeat, 2, 5), heard).unwrap();
+        copy.receive(Message { reject: true, ..message(msg_type, 3, 6) }, heard).unwrap();
+        assert_eq!((copy.term(), copy.leader()), (6, None));
+        for term in [6, 7] {
+            assert!(!votes(&mut copy, 3, term, heard + PROMISE - TICK), "after {msg_type:?}");
+        }
+        assert!(votes(&mut copy, 3, 7, heard + PROMISE));
+    }
 }

@@ -1,33 +1,40 @@
-//! Time, the network, clients, and everything that goes wrong.
+//! Time, hosts and clients.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
+use std::io;
 
 use judge::random::Random;
 use judge::register::{self, Action, Operation};
 use raft::eraftpb::{Message, MessageType};
 
 use super::disk::Disk;
-use super::host::{Answer, Asked, Host};
-use crate::{CopyId, decode_message, encode_message};
+use super::faults::Profile;
+use super::host::{Answer, Answers, Asked, Host};
+use super::invariants::{Invariants, check_sent};
+use super::network::Network;
+use crate::{Amnesia, CopyId, LogFault, copy_id};
 
-const GROUP: [CopyId; 3] = [1, 2, 3];
+pub(super) const N_HOSTS: usize = 5;
 const N_CLIENTS: usize = 4;
-const MS: u64 = 1_000;
+pub(super) const MS: u64 = 1_000;
 /// Until then things go wrong.
-const FAULTS_END: u64 = 20_000 * MS;
-/// By then everybody has an answer again, and all copies agree.
-const END: u64 = FAULTS_END + 10_000 * MS;
+pub(super) const FAULTS_END: u64 = 20_000 * MS;
+/// By then everybody has an answer again, and all copies have caught up.
+const END: u64 = FAULTS_END + 20_000 * MS;
 /// How often a host looks at its clock.
 const WAKE_EACH: u64 = 50 * MS;
 /// How long a client waits for an answer.
 const PATIENCE: u64 = 1_500 * MS;
 
+/// Times in the history are finer, so that they order the events of one microsecond.
+const TIME_SCALE: u64 = 1_000_000;
+
 /// A read without an answer, which says nothing.
 const UNREAD: Action = Action::Refused(u64::MAX);
 
 #[derive(Debug)]
-enum Event {
+pub(super) enum Event {
     /// A process notes the time.
     Wake {
         host: usize,
@@ -47,145 +54,155 @@ enum Event {
     /// By now tables that were sent have arrived, or never will.
     TablesSent(Message),
     Fault,
+    /// The run ends if the group has recovered.
+    Finish,
 }
 
 /// All times are in microseconds.
 pub(super) struct World {
-    now: u64,
-    random: Random,
+    pub(super) now: u64,
+    pub(super) random: Random,
+    pub(super) profile: Profile,
     events: BinaryHeap<Reverse<(u64, usize)>>,
     /// By their numbers.
     planned: Vec<Option<Event>>,
-    hosts: Vec<Host>,
-    /// That there have been.
-    n_disks: CopyId,
+    pub(super) hosts: Vec<Host>,
+    /// The hosts that are to have a replica, in order.
+    pub(super) wanted: Vec<usize>,
+    pub(super) network: Network,
+    invariants: Invariants,
     /// Copies that got the tables of another one.
     pub(super) n_filled: usize,
-    /// A host that others do not reach until then.
-    cut_off: (usize, u64),
     /// A leader stands still for so long once it has asked something of the others.
-    stops_after_question: Option<u64>,
+    pub(super) stops_after_question: Option<u64>,
     /// The operation of each client, and since when.
     asking: [Option<(Asked, u64)>; N_CLIENTS],
     pub(super) history: Vec<Operation>,
-    /// Whether the last write was acknowledged after all faults.
-    n_late_writes: usize,
+    /// The last index when the first write was acknowledged that began after all faults.
+    recovered_at: Option<u64>,
+}
+
+fn new_disk(profile: &Profile) -> Disk {
+    Disk::new(&[0, 1, 2].map(|host| copy_id(host, 1))).with_everysec(profile.is_everysec)
 }
 
 impl World {
     pub(super) fn new(seed: u64) -> Self {
         let mut random = Random::new(seed + 1);
-        let hosts = GROUP.map(|id| Host::new(id, Disk::new(&GROUP), &mut random)).into();
+        let profile = Profile::new(&mut random);
+        let host = |host| Host::new(copy_id(host, 1), new_disk(&profile), &mut random);
         let mut world = Self {
             now: 1,
+            hosts: (0..N_HOSTS as u32).map(host).collect(),
             random,
+            profile,
             events: BinaryHeap::new(),
             planned: Vec::new(),
-            hosts,
-            n_disks: GROUP.len() as CopyId,
+            wanted: vec![0, 1, 2],
+            network: Network::default(),
+            invariants: Invariants::default(),
             n_filled: 0,
-            cut_off: (0, 0),
             stops_after_question: None,
             asking: [None; N_CLIENTS],
             history: Vec::new(),
-            n_late_writes: 0,
+            recovered_at: None,
         };
-        for host in 0..GROUP.len() {
-            world.plan(0, Event::Start(host));
-            world.plan_within(2_000 * MS, Event::WriteTables(host));
-        }
+        (0..3).for_each(|host| world.plan(0, Event::Start(host)));
+        (0..N_HOSTS).for_each(|host| world.plan_within(2_000 * MS, Event::WriteTables(host)));
         (0..N_CLIENTS).for_each(|client| world.plan(0, Event::Client(client)));
-        world.plan(3_000 * MS, Event::Fault);
+        world.plan(2_000 * MS, Event::Fault);
+        world.plan(FAULTS_END, Event::Finish);
         world
     }
 
-    /// Why what happened must not happen.
-    pub(super) fn run(&mut self) -> Result<(), String> {
-        while self.now < END
-            && let Some(Reverse((at, number))) = self.events.pop()
-        {
+    /// Panics where something happens that must not.
+    pub(super) fn run(mut self) -> Self {
+        while let Some(Reverse((at, number))) = self.events.pop() {
             self.now = at;
             if let Some(event) = self.planned[number].take() {
                 self.happen(event);
             }
         }
-        register::check(&self.history)?;
-        if self.n_late_writes == 0 {
-            return Err("nothing is written after all faults".to_owned());
-        }
-        let copies = self.copies();
-        let processes = self.hosts.iter().filter_map(|host| host.process.as_ref());
-        if !processes.into_iter().any(|process| process.leads_all(&copies)) {
-            return Err("the group is not whole again".to_owned());
-        }
-        let logs = self.hosts.iter().flat_map(|host| host.disk.committed());
-        let mut agreed = BTreeMap::new();
-        for entry in logs {
-            if *agreed.entry(entry.index).or_insert_with(|| entry.clone()) != entry {
-                return Err(format!("copies differ at {}", entry.index));
-            }
-        }
-        Ok(())
+        assert_eq!(register::check(&self.history), Ok(()));
+        self
     }
 
-    fn plan(&mut self, after: u64, event: Event) {
+    fn finish(&mut self) {
+        let ids = self.wanted_ids();
+        let has_recovered = self.wanted.iter().map(|host| &self.hosts[*host]).all(|host| {
+            let applied = host.process.as_ref().map(|process| process.copy.applied());
+            host.has_voters(&ids) && self.recovered_at.is_some_and(|index| applied >= Some(index))
+        });
+        if has_recovered {
+            self.events.clear();
+        } else {
+            assert!(self.recovered_at.is_some() || self.now < END, "writes do not resume");
+            assert!(self.now < END, "a replica does not catch up");
+            self.plan(200 * MS, Event::Finish);
+        }
+    }
+
+    pub(super) fn plan(&mut self, after: u64, event: Event) {
         self.events.push(Reverse((self.now + after, self.planned.len())));
         self.planned.push(Some(event));
     }
 
-    fn plan_within(&mut self, latest: u64, event: Event) {
+    pub(super) fn plan_within(&mut self, latest: u64, event: Event) {
         let after = self.random.next() % latest;
         self.plan(after, event);
     }
 
     fn happen(&mut self, event: Event) {
         match event {
-            Event::Start(host) => {
-                if self.hosts[host].process.is_none() {
-                    self.hosts[host].start(self.now);
-                    self.plan(0, Event::Wake { host, life: self.hosts[host].life });
-                }
-            }
+            Event::Start(host) => self.start(host),
             Event::Wake { host, life } => {
-                if self.is_alive(host, life) && !self.stands(host, Event::Wake { host, life }) {
-                    self.work(host);
+                if self.is_alive(host, life) {
                     self.plan(WAKE_EACH, Event::Wake { host, life });
+                    self.work(host);
                 }
             }
-            Event::Written { host, life } => {
-                if self.is_alive(host, life) && !self.stands(host, Event::Written { host, life }) {
-                    self.written(host);
-                }
+            Event::Written { host, life } if !self.is_alive(host, life) => {}
+            Event::Written { host, life } if self.now < self.hosts[host].stands_until => {
+                self.plan(WAKE_EACH, Event::Written { host, life });
             }
+            Event::Written { host, .. } => self.written(host),
             Event::Deliver(message) => {
                 let Some(host) = self.host_of(message.to) else { return };
-                if let Some(process) = &mut self.hosts[host].process {
+                if self.allows(host, &message)
+                    && let Some(process) = &mut self.hosts[host].process
+                {
                     process.inbox.push(message);
                     self.work(host);
                 }
             }
             Event::WriteTables(host) => {
                 self.plan_within(2_000 * MS, Event::WriteTables(host));
-                let Host { disk, process, .. } = &self.hosts[host];
-                if let Some(process) = process.as_ref().filter(|process| !process.is_writing()) {
-                    process.write_tables(disk);
+                let disk = self.hosts[host].disk.clone();
+                // Later a snapshot would hide that a replica cannot catch up from the log.
+                if self.now < FAULTS_END {
+                    disk.compact();
+                }
+                if let Some(process) = self.hosts[host].free(self.now) {
+                    process.write_tables(&disk);
                 }
             }
             Event::TablesSent(message) => {
                 let Some(host) = self.host_of(message.from) else { return };
-                let process = self.hosts[host].process.as_mut().filter(|it| !it.is_writing());
-                match process {
-                    Some(process) => process.tables_lost(message.to),
-                    None => self.plan(MS, Event::TablesSent(message)),
+                match self.hosts[host].free(self.now) {
+                    // The sender cannot tell whether they were taken.
+                    Some(process) => process.copy.tables_sent(message.to, self.random.once_in(2)),
+                    None => self.plan(WAKE_EACH, Event::TablesSent(message)),
                 }
             }
             Event::Client(client) => self.ask(client),
             Event::Fault => self.fault(),
+            Event::Finish => self.finish(),
         }
     }
 
-    fn copies(&self) -> Vec<CopyId> {
-        self.hosts.iter().map(|host| host.id).collect()
+    /// In order.
+    pub(super) fn wanted_ids(&self) -> Vec<CopyId> {
+        self.wanted.iter().map(|host| self.hosts[*host].id).collect()
     }
 
     /// `None` where the disk of that copy is gone.
@@ -197,23 +214,79 @@ impl World {
         self.hosts[host].process.is_some() && self.hosts[host].life == life
     }
 
-    /// Puts an event off while its host stands still.
-    fn stands(&mut self, host: usize, event: Event) -> bool {
-        let rest = self.hosts[host].stands_until.saturating_sub(self.now);
-        if rest > 0 {
-            self.plan(rest, event);
+    fn start(&mut self, host: usize) {
+        if self.hosts[host].process.is_none() {
+            self.disturb_write(host);
+            match self.hosts[host].start(self.now) {
+                Ok(()) => self.plan(0, Event::Wake { host, life: self.hosts[host].life }),
+                Err(error) => self.die(host, &error),
+            }
         }
-        rest > 0
+    }
+
+    pub(super) fn stop(&mut self, host: usize) {
+        let lost = self.hosts[host].stop();
+        self.note(lost.into_iter().map(|asked| (asked, Answer::Unknown)).collect());
+    }
+
+    fn die(&mut self, host: usize, error: &io::Error) {
+        assert_eq!(error.kind(), io::ErrorKind::Interrupted, "{error}");
+        self.crash(host);
+    }
+
+    /// Gives the host an empty disk, and so a new replica.
+    pub(super) fn replace(&mut self, host: usize) {
+        self.kill(host);
+        let host = &mut self.hosts[host];
+        (host.id, host.disk, host.may_have_forgotten) =
+            (host.id + 1, new_disk(&self.profile), false);
+    }
+
+    /// Loses all messages from and to a replica that are under way.
+    pub(super) fn drop_messages_of(&mut self, id: CopyId) {
+        for event in &mut self.planned {
+            event.take_if(|it| matches!(it, Event::Deliver(it) if it.from == id || it.to == id));
+        }
+        for process in self.hosts.iter_mut().filter_map(|host| host.process.as_mut()) {
+            process.inbox.retain(|message| message.from != id);
+        }
+    }
+
+    /// Whether a replica that may have forgotten entries sends or takes this message.
+    fn allows(&mut self, host: usize, message: &Message) -> bool {
+        let Host { id, process: Some(process), may_have_forgotten: true, .. } = &self.hosts[host]
+        else {
+            return true;
+        };
+        let members = process.copy.members();
+        let voters = members.voters.into_iter().chain(members.voters_outgoing);
+        let voters = voters.filter(|voter| voter != id).collect();
+        let logs = self.hosts.iter_mut().filter_map(|other| {
+            other.free(self.now)?;
+            Some((other.id, other.disk.last_entry()))
+        });
+        Amnesia { voters, logs: logs.collect() }.allows(message)
+    }
+
+    pub(super) fn hand_over(&mut self, host: usize, to: usize) {
+        let to = self.hosts[to].id;
+        if let Some(process) = self.hosts[host].free(self.now) {
+            process.copy.hand_over(to);
+            self.go_on(host);
+        }
     }
 
     /// A host that is neither standing still nor writing takes in what there is.
     fn work(&mut self, host: usize) {
-        let (now, copies) = (self.hosts[host].clock(self.now), self.copies());
-        let is_free = self.hosts[host].stands_until <= self.now;
-        let Some(process) = &mut self.hosts[host].process else { return };
-        if is_free && !process.is_writing() {
-            process.wake(now, &copies);
-            self.go_on(host);
+        let (now, wanted) = (self.hosts[host].clock(self.now), self.wanted_ids());
+        let Some(process) = self.hosts[host].free(self.now) else { return };
+        if process.copy.has_caught_up() {
+            self.hosts[host].may_have_forgotten = false;
+        }
+        match self.hosts[host].process.as_mut().unwrap().wake(now, &wanted) {
+            Ok(()) => self.go_on(host),
+            Err(LogFault::Forgotten) if self.profile.is_everysec => self.replace(host),
+            Err(fault) => panic!("{fault}"),
         }
     }
 
@@ -223,7 +296,7 @@ impl World {
         let Some(process) = &mut self.hosts[host].process else { return };
         let answers = process.answer(now);
         let messages = process.begin_write(now);
-        let (asks, writes) = (process.leads() && !messages.is_empty(), process.is_writing());
+        let (asks, writes) = (process.copy.leads() && !messages.is_empty(), process.is_writing());
         if writes {
             let is_slow = self.now < FAULTS_END && self.random.once_in(300);
             let longest = if is_slow { 3_000 * MS } else { 2 * MS };
@@ -232,37 +305,48 @@ impl World {
         if let Some(lasts) = self.stops_after_question.take_if(|_| asks) {
             self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END);
         }
-        self.send(messages);
+        self.invariants.check_leaders(&self.hosts, self.now);
+        self.send(host, messages);
         self.note(answers);
     }
 
     fn written(&mut self, host: usize) {
+        self.disturb_write(host);
         let now = self.hosts[host].clock(self.now);
         let Some(process) = &mut self.hosts[host].process else { return };
-        self.n_filled += usize::from(process.is_filled());
-        let (messages, answers) = process.end_write(now);
-        self.send(messages);
-        self.note(answers);
-        self.work(host);
+        let is_filled = process.is_filled();
+        let written = process.end_write(now);
+        self.invariants.check_applied(std::mem::take(&mut process.applied));
+        match written {
+            Ok(_) if is_filled => {
+                self.n_filled += 1;
+                self.stop(host);
+                self.start(host);
+            }
+            Ok((messages, answers)) => {
+                self.send(host, messages);
+                self.note(answers);
+                self.work(host);
+            }
+            Err(error) => self.die(host, &error),
+        }
     }
 
-    fn send(&mut self, messages: Vec<Message>) {
+    fn send(&mut self, host: usize, messages: Vec<Message>) {
+        self.disturb_election(host, &messages);
         for message in messages {
-            assert_eq!(decode_message(encode_message(&message).into()).as_ref(), Ok(&message));
+            check_sent(&message, &self.hosts[host], self.profile.is_everysec);
+            self.invariants.check_promise(&message, self.now);
             if message.get_msg_type() == MessageType::MsgSnapshot {
                 self.plan(1_000 * MS, Event::TablesSent(message.clone()));
             }
-            let (host, until) = self.cut_off;
-            let ends = [message.from, message.to].map(|id| self.host_of(id));
-            let has_faults = self.now < FAULTS_END;
-            if self.now < until && ends.contains(&Some(host))
-                || has_faults && self.random.once_in(50)
+            if let Some(to) = self.host_of(message.to)
+                && self.allows(host, &message)
             {
-                continue;
+                for delay in self.network.delays((host, to), self.now, &mut self.random) {
+                    self.plan(delay, Event::Deliver(message.clone()));
+                }
             }
-            let is_late = has_faults && self.random.once_in(30);
-            let latest = if is_late { 3_000 * MS } else { 5 * MS };
-            self.plan_within(latest, Event::Deliver(message));
         }
     }
 
@@ -274,19 +358,17 @@ impl World {
             }
             self.asking[client] = None;
         }
-        let leaders = (0..self.hosts.len()).filter(|host| {
-            let host = &self.hosts[*host];
-            host.stands_until <= self.now
-                && host.process.as_ref().is_some_and(|it| it.leads() && !it.is_writing())
-        });
-        let leaders: Vec<_> = leaders.collect();
+        let leads =
+            |host: &usize| self.hosts[*host].free(self.now).is_some_and(|it| it.copy.leads());
+        let leaders: Vec<_> = (0..N_HOSTS).filter(leads).collect();
         if leaders.is_empty() {
             return;
         }
         // There may be two that think so.
         let host = *self.random.one_of(&leaders);
         let (asked, now) = (self.history.len(), self.hosts[host].clock(self.now));
-        let writes = self.random.once_in(2);
+        let rarity = if self.now < FAULTS_END { self.profile.n_operations_per_write } else { 2 };
+        let writes = self.random.once_in(rarity);
         let value = asked as u64 + 1;
         let Some(process) = &mut self.hosts[host].process else { return };
         let is_taken = if writes { process.write(value, asked) } else { process.read(asked, now) };
@@ -300,10 +382,10 @@ impl World {
 
     /// Later than all that happened before.
     fn time(&self) -> u64 {
-        self.now * 1_000_000 + self.planned.len() as u64 + self.history.len() as u64
+        self.now * TIME_SCALE + self.planned.len() as u64 + self.history.len() as u64
     }
 
-    fn note(&mut self, answers: Vec<(Asked, Answer)>) {
+    fn note(&mut self, answers: Answers) {
         let answered = self.time();
         for (asked, answer) in answers {
             let operation = &mut self.history[asked];
@@ -311,7 +393,9 @@ impl World {
             match answer {
                 Answer::Done(value) if writes => {
                     (operation.action, operation.answered) = (Action::Write(value), answered);
-                    self.n_late_writes += usize::from(self.now > FAULTS_END);
+                    if operation.called > FAULTS_END * TIME_SCALE {
+                        self.recovered_at.get_or_insert(self.invariants.last_applied());
+                    }
                 }
                 Answer::Done(value) => {
                     (operation.action, operation.answered) = (Action::Read(value), answered);
@@ -321,53 +405,6 @@ impl World {
             }
             for asking in &mut self.asking {
                 asking.take_if(|(number, _)| *number == asked);
-            }
-        }
-    }
-
-    /// It is there again when that time is over, or much sooner.
-    fn kill(&mut self, host: usize, lasts: u64) {
-        let lost = self.hosts[host].kill(&mut self.random);
-        self.note(lost.into_iter().map(|asked| (asked, Answer::Unknown)).collect());
-        let is_quick = self.random.once_in(2);
-        self.plan(if is_quick { lasts / 50 } else { lasts }, Event::Start(host));
-    }
-
-    fn fault(&mut self) {
-        if self.now >= FAULTS_END {
-            return;
-        }
-        self.plan_within(2_500 * MS, Event::Fault);
-        let host = self.random.below(3) as usize;
-        let lasts = self.random.next() % (4_000 * MS);
-        match self.random.below(6) {
-            0 => self.kill(host, lasts),
-            1 => self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END),
-            2 => self.cut_off = (host, (self.now + lasts).min(FAULTS_END)),
-            3 => self.stops_after_question = Some(lasts),
-            4 => {
-                // Of two disks that are lost nobody could make the third.
-                let copies = self.copies();
-                let is_whole = |host: &Host| {
-                    host.process.as_ref().is_some_and(|process| process.leads_all(&copies))
-                };
-                if self.hosts.iter().any(is_whole) {
-                    self.kill(host, lasts);
-                    self.n_disks += 1;
-                    (self.hosts[host].id, self.hosts[host].disk) =
-                        (self.n_disks, Disk::new(&GROUP));
-                }
-            }
-            _ => {
-                let to = self.hosts[self.random.below(3) as usize].id;
-                let is_free = self.hosts[host].stands_until <= self.now;
-                let process = self.hosts[host].process.as_mut().filter(|it| !it.is_writing());
-                if let Some(process) = process.filter(|_| is_free) {
-                    process.hand_over(to);
-                    self.go_on(host);
-                    // It hears nothing of what comes of that.
-                    self.cut_off = (host, (self.now + lasts).min(FAULTS_END));
-                }
             }
         }
     }

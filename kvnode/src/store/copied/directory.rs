@@ -66,9 +66,11 @@ pub(super) fn finish_filling(dir: &Path) -> io::Result<()> {
     if_there(fs::remove_dir_all(dir.join(INCOMING_DIR)))?;
     let (next, engine) = (dir.join(NEXT_ENGINE_DIR), dir.join(ENGINE_DIR));
     if next.try_exists()? {
+        // The new files must not be lost once the old ones are.
+        sync_dir(dir)?;
         if_there(fs::remove_dir_all(&engine))?;
         fs::rename(next, engine)?;
-        sync_dir(dir)?;
     }
-    Ok(())
+    // In any case: a process may have died between renaming its vote into place and syncing that.
+    sync_dir(dir)
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use copies::{
     ConfState, CopyId, Entry, EntryType, GetEntriesContext, HardState, Log, RaftError, RaftResult,
-    RaftState, Snapshot, Storage, StorageError, Trouble, Write,
+    RaftState, Snapshot, Storage, StorageError, Trouble,
 };
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::audit::{self, AUDIT_KEY, Digest};
 use super::directory::{self, Holds, INCOMING_DIR, NEXT_ENGINE_DIR, holds};
 use super::engine::{CopiedEngine, Proposal};
-use super::entries::{Entries, barrier, body_of, entry_of};
+use super::entries::{Entries, barrier, body_of, entry_of, is_membership_change};
 use super::files::CopyFiles;
 use super::power_cut;
 use super::remembered::{Content, Remembered, Seat};
@@ -51,6 +51,8 @@ pub(crate) struct CopyDisk {
     entries: Entries,
     /// What tables held at the start, and who belonged to the group then.
     in_tables: (Position, ConfState),
+    /// The indexes of the membership changes that the log held beyond them.
+    membership_changes: Vec<u64>,
     /// What is applied, and who belongs to the group since.
     applied: (Position, ConfState),
     /// From which index on copies need the log that are being filled.
@@ -132,12 +134,13 @@ impl CopyDisk {
         directory::finish_filling(dir).map_err(|error| OpenError::from_io(dir, error))?;
         let (found, engine_dir) = (format::prepare(dir, Use::Copied)?, dir.join(ENGINE_DIR));
         require_tables(&engine_dir, found.tables)?;
-        let (engine, Logged { in_tables, entries }) =
-            DiskEngine::open_copied(&engine_dir, config, on_failure)?;
+        let (engine, Logged { in_tables, entries, marked }) =
+            DiskEngine::open_copied(&engine_dir, config, on_failure, is_membership_change)?;
         if !found.is_newest {
             format::finish_creation(dir, Use::Copied)?;
         }
         let entries = Entries::recovered(in_tables, entries);
+        let membership_changes = entries.still_there(marked, in_tables.index);
         let members = engine.get(Table::Meta, MEMBERS_KEY);
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
         let members = members.map(copies::decode_members).transpose();
@@ -152,6 +155,7 @@ impl CopyDisk {
             entries,
             applied: in_tables.clone(),
             in_tables,
+            membership_changes,
             held: RefCell::default(),
             staged: None,
             digest: None,
@@ -236,19 +240,14 @@ impl CopyDisk {
 
     /// This copy has all that it has confirmed, and goes on to confirm more.
     pub(crate) fn vouch(&self) -> io::Result<()> {
-        self.sync()?;
+        self.engine.sync().map_err(to_io)?;
         power_cut::expect(&self.dir, self.config.durability)
     }
 
     /// The same, where it ends.
     pub(crate) fn close(&self) -> io::Result<()> {
-        self.sync()?;
+        self.engine.sync().map_err(to_io)?;
         power_cut::expect(&self.dir, Durability::Always)
-    }
-
-    /// All of the log is on disk after this.
-    pub(crate) fn sync(&self) -> io::Result<()> {
-        self.engine.sync().map_err(to_io)
     }
 
     /// Makes the changes of entries that are committed. Where the group has others `members` after
@@ -341,21 +340,6 @@ impl CopyDisk {
         self.entries.push(entry, place);
         Ok(())
     }
-
-    /// The staged files take the place of tables and log at the next start. They say themselves up
-    /// to which entry they are complete.
-    fn install(&mut self, state: Option<&HardState>) -> io::Result<()> {
-        let staged = self.staged.take().ok_or_else(|| io::Error::other("no files have come"))?;
-        if let Some(state) = state {
-            // Not what is committed: that does not hold for the log that is still here.
-            (self.remembered.term, self.remembered.vote) = (state.term, state.vote);
-            self.remembered.store(&self.dir)?;
-        }
-        staged.keep_as(&self.dir.join(NEXT_ENGINE_DIR))?;
-        sync_dir(&self.dir)?;
-        self.remembered.content = Content::Whole;
-        self.remembered.store(&self.dir)
-    }
 }
 
 fn members_change(members: &ConfState) -> Change {
@@ -374,44 +358,53 @@ impl Log for CopyDisk {
         self.in_tables.0.index
     }
 
-    /// After a write with tables the copy has to be opened again, and nobody may hear of it before.
-    fn write(&mut self, write: &Write) -> io::Result<()> {
-        if write.tables.is_some() {
-            return self.install(write.state.as_ref());
-        }
-        if let Some(state) = &write.state {
-            let Remembered { term, vote, .. } = self.remembered;
-            self.remembered.committed = state.commit;
-            // A change of the members is committed, on which the deletion of other copies relies.
-            let settles =
-                write.syncs && write.entries.is_empty() && (term, vote) == (state.term, state.vote);
-            if settles {
-                self.sync()?;
-            }
-            // What is committed others know as well otherwise.
-            if (term, vote) != (state.term, state.vote) || settles {
-                (self.remembered.term, self.remembered.vote) = (state.term, state.vote);
-                self.remembered.store(&self.dir)?;
-            }
-        }
+    fn membership_changes(&self) -> Vec<u64> {
+        self.membership_changes.clone()
+    }
+
+    fn stored_commit(&self) -> u64 {
+        self.remembered.committed
+    }
+
+    fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()> {
+        (self.remembered.term, self.remembered.vote) = (term, vote);
+        self.remembered.store(&self.dir)
+    }
+
+    fn store_commit(&mut self, index: u64) -> io::Result<()> {
+        self.remembered.committed = index;
+        self.remembered.store(&self.dir)
+    }
+
+    fn append(&mut self, entries: &[Entry]) -> io::Result<()> {
         let syncs = self.config.durability == Durability::Always
-            || write.entries.iter().any(|entry| *entry.data == self.barrier);
-        for entry in &write.entries {
+            || entries.iter().any(|entry| *entry.data == self.barrier);
+        for entry in entries {
             self.log(entry.clone(), syncs)?;
         }
-        if syncs && !write.entries.is_empty() {
-            self.sync()?;
-        }
-        Ok(())
+        if syncs { self.sync() } else { Ok(()) }
+    }
+
+    fn sync(&mut self) -> io::Result<()> {
+        self.engine.sync().map_err(to_io)
+    }
+
+    /// The staged files take the place of tables and log at the next start. They say themselves up
+    /// to which entry they are complete.
+    fn install(&mut self, _: &Snapshot) -> io::Result<()> {
+        let staged = self.staged.take().ok_or_else(|| io::Error::other("no files have come"))?;
+        staged.keep_as(&self.dir.join(NEXT_ENGINE_DIR))?;
+        sync_dir(&self.dir)?;
+        self.remembered.content = Content::Whole;
+        self.remembered.store(&self.dir)
     }
 }
 
 impl Storage for CopyDisk {
     fn initial_state(&self) -> RaftResult<RaftState> {
-        let Remembered { term, vote, committed, .. } = self.remembered;
+        let Remembered { term, vote, .. } = self.remembered;
         let last = self.entries.last_index();
-        let committed = if planted::is(Bug::TailCountsAtStart) { last } else { committed };
-        let commit = committed.min(last).max(self.in_tables.0.index);
+        let commit = if planted::is(Bug::TailCountsAtStart) { last } else { self.in_tables() };
         let hard_state = HardState { term, vote, commit, ..HardState::default() };
         Ok(RaftState { hard_state, conf_state: self.in_tables.1.clone() })
     }

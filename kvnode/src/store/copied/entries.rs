@@ -1,6 +1,6 @@
 //! Pure. Which entries of the log a copy has, and where. The newest are in memory as well.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 
 use copies::{Entry, EntryType};
 
@@ -75,6 +75,16 @@ impl Entries {
         self.places.get(place).copied()
     }
 
+    /// The indexes of those of these entries that come `after` an index and were not replaced, in
+    /// ascending order.
+    pub(super) fn still_there(&self, written: Vec<Position>, after: u64) -> Vec<u64> {
+        let is_there = |it: &Position| it.index > after && self.term(it.index) == Some(it.term);
+        // An entry that was replaced can be written again by a later leader.
+        let indexes: BTreeSet<_> =
+            written.into_iter().filter(is_there).map(|it| it.index).collect();
+        indexes.into_iter().collect()
+    }
+
     /// An entry that is in memory.
     pub(super) fn recent(&self, index: u64) -> Option<&Entry> {
         let first = self.recent.front()?.index;
@@ -136,6 +146,11 @@ pub(super) fn body_of(entry: &Entry) -> bytes::Bytes {
     let change = Change::Put(Table::Meta, CHANGE_KEY.into(), entry.context.clone());
     encode_changes(&[change], &mut body);
     body.into()
+}
+
+/// Whether a frame with these changes is that of a membership change.
+pub(super) fn is_membership_change(changes: &[Change]) -> bool {
+    matches!(changes, [Change::Put(Table::Meta, key, _)] if key == CHANGE_KEY)
 }
 
 /// The entry whose frame holds this.

@@ -24,7 +24,7 @@ pub(super) struct Remembered {
     pub(super) term: u64,
     /// 0 is nobody.
     pub(super) vote: CopyId,
-    /// So much at least is committed.
+    /// The membership changes up to this index are committed.
     pub(super) committed: u64,
 }
 

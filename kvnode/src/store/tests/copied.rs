@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use copies::{Entry, Log as _, ServerCopy, Storage as _, TICK, Trouble, Write};
+use copies::{
+    Entry, EntryType, Log as _, Message, MessageType, ServerCopy, Storage as _, TICK, Trouble,
+};
 
 use super::*;
 use crate::store::engine::encode_changes;
@@ -64,7 +66,7 @@ fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
 fn fill(from: &CopyDisk, dir: &Path) -> CopyDisk {
     let mut to = join(dir);
     stage(from, &mut to).unwrap();
-    to.write(&Write { tables: from.snapshot(0, to.id()).ok(), ..Write::default() }).unwrap();
+    to.install(&from.snapshot(0, to.id()).unwrap()).unwrap();
     drop(to);
     join(dir)
 }
@@ -190,9 +192,8 @@ fn entries_give_way_to_those_of_a_later_leader() {
     let mut disk = open(dir.path());
     let before = disk.last_index().unwrap();
     let entry = |place: u64, term| Entry { index: before + place, term, ..Entry::default() };
-    let entries = |entries| Write { entries, syncs: true, ..Write::default() };
-    disk.write(&entries(vec![entry(1, 2), entry(2, 2), entry(3, 2)])).unwrap();
-    disk.write(&entries(vec![entry(2, 3)])).unwrap();
+    disk.append(&[entry(1, 2), entry(2, 2), entry(3, 2)]).unwrap();
+    disk.append(&[entry(2, 3)]).unwrap();
     for _start in 0..2 {
         assert_eq!(disk.last_index().unwrap(), before + 2);
         let terms = [0, 1, 2].map(|place| disk.term(before + place).unwrap());
@@ -212,13 +213,69 @@ fn entries_give_way_to_those_of_a_later_leader() {
 }
 
 #[test]
+fn a_commit_index_that_was_stored_before_its_entries_does_no_harm() {
+    let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    alone(dir.path());
+    let leader = open(dir.path());
+    let (mut disk, before) = (fill(&leader, other.path()), leader.last_index().unwrap());
+    let index = before + 1;
+    let entry = |term, n| Entry { index, term, data: entry_of(&put(n)).into(), ..Entry::default() };
+    disk.append(&[entry(2, 1)]).unwrap();
+    disk.store_vote(3, 0).unwrap();
+    disk.store_commit(index).unwrap();
+    drop(disk);
+
+    let (disk, now) = (open(other.path()), Duration::ZERO);
+    let (mut copy, committed) = ServerCopy::start(disk.id(), disk, now).unwrap();
+    assert!(committed.is_empty(), "{committed:?}");
+    let append = Message {
+        msg_type: MessageType::MsgAppend,
+        from: leader.id(),
+        to: copy.id(),
+        term: 3,
+        index: before,
+        log_term: 1,
+        commit: index,
+        entries: vec![entry(3, 2)].into(),
+        ..Message::default()
+    };
+    copy.receive(append, now).unwrap();
+    let (writing, _) = copy.begin_write().unwrap();
+    assert_eq!(copy.end_write(writing, now).unwrap().1, [entry(3, 2)]);
+}
+
+#[test]
+fn a_start_finds_the_membership_changes_that_are_still_in_the_log() {
+    use EntryType::{EntryConfChangeV2 as Members, EntryNormal as Normal};
+    let dir = tempfile::tempdir().unwrap();
+    alone(dir.path());
+    let mut disk = open(dir.path());
+    let before = disk.last_index().unwrap();
+    let entry = |place: u64, term, entry_type| Entry {
+        index: before + place,
+        term,
+        entry_type,
+        ..Entry::default()
+    };
+    disk.append(&[entry(1, 2, Members), entry(2, 2, Members), entry(3, 2, Members)]).unwrap();
+    disk.append(&[entry(2, 3, Normal)]).unwrap();
+    disk.append(&[entry(2, 2, Members), entry(3, 4, Normal), entry(4, 4, Members)]).unwrap();
+    disk.store_commit(before + 1).unwrap();
+    disk.apply(&[entry(1, 2, Members)], None).unwrap();
+    disk.files().checkpoint().unwrap();
+    drop(disk);
+    let disk = open(dir.path());
+    assert_eq!(disk.membership_changes(), [before + 2, before + 4]);
+    assert_eq!(disk.stored_commit(), before + 1);
+}
+
+#[test]
 fn tables_hold_nothing_that_is_not_committed() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let mut disk = open(dir.path());
     let (index, data) = (disk.last_index().unwrap() + 1, entry_of(&put(1)).into());
-    let entries = vec![Entry { index, term: 2, data, ..Entry::default() }];
-    disk.write(&Write { entries, ..Write::default() }).unwrap();
+    disk.append(&[Entry { index, term: 2, data, ..Entry::default() }]).unwrap();
     disk.files().checkpoint().unwrap();
     drop(disk);
     let disk = open(dir.path());

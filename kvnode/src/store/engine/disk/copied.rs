@@ -24,23 +24,30 @@ pub(in crate::store) struct Logged {
     /// All that is in journals, in the order of writing: an entry takes the place of earlier ones
     /// from its index on.
     pub(in crate::store) entries: Vec<(Position, Place)>,
+    /// Those of them that the caller has asked for.
+    pub(in crate::store) marked: Vec<Position>,
 }
 
 impl DiskEngine {
-    /// As [`DiskEngine::open`]. Nothing is applied but what is in tables.
+    /// As [`DiskEngine::open`]. Nothing is applied but what is in tables. `marks` picks entries by
+    /// their changes, so that nobody has to read the log again to find them.
     pub(in crate::store) fn open_copied(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,
+        marks: fn(&[Change]) -> bool,
     ) -> Result<(Self, Logged), OpenError> {
-        let mut entries = Vec::new();
+        let (mut entries, mut marked) = (Vec::new(), Vec::new());
         let engine = Self::recovered(dir, config, |dir, in_tables, synced| {
-            recover_log(dir, in_tables, synced, |it| entries.push((it.position, it.place)))
+            recover_log(dir, in_tables, synced, |it| {
+                entries.push((it.position, it.place));
+                marked.extend(marks(&it.changes).then_some(it.position));
+            })
         })?;
         let in_tables = last_in_tables(dir, &engine.shared.tables)?;
         engine.shared.log.lock().applied = in_tables;
         engine.keep_journals(0);
-        Ok((engine.with_threads(on_failure)?, Logged { in_tables, entries }))
+        Ok((engine.with_threads(on_failure)?, Logged { in_tables, entries, marked }))
     }
 
     /// The last entry of the log.

@@ -1,0 +1,181 @@
+//! Everything that goes wrong in a world.
+
+use judge::random::Random;
+use raft::eraftpb::{Message, MessageType};
+
+use super::network::Outage;
+use super::world::{Event, FAULTS_END, MS, N_HOSTS, World};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Fault {
+    Crash,
+    PowerCutOfAll,
+    Pause,
+    PauseAfterQuestion,
+    Isolation,
+    OneWayPartition,
+    PartialPartition,
+    LostDisk,
+    HandOver,
+    Move,
+}
+
+/// What a world is like. Each has only some kinds of faults, so that these meet each other often.
+pub(super) struct Profile {
+    faults: Vec<Fault>,
+    pub(super) is_everysec: bool,
+    /// One in so many operations is a write. Without writes, a replica that was cut off can win.
+    pub(super) n_operations_per_write: u32,
+    /// Whether elections go wrong more often than not.
+    has_contested_elections: bool,
+    /// Whether crashes seek out the writes of votes, snapshots and conflicting entries.
+    has_aimed_crashes: bool,
+}
+
+impl Profile {
+    pub(super) fn new(random: &mut Random) -> Self {
+        use Fault::*;
+        let some = [
+            Crash,
+            PowerCutOfAll,
+            PauseAfterQuestion,
+            Isolation,
+            OneWayPartition,
+            PartialPartition,
+            LostDisk,
+            HandOver,
+            Move,
+        ];
+        Self {
+            faults: some.into_iter().filter(|_| random.once_in(2)).chain([Pause]).collect(),
+            is_everysec: random.once_in(4),
+            n_operations_per_write: *random.one_of(&[2, 20, 1_000, 1_000]),
+            has_contested_elections: random.once_in(2),
+            has_aimed_crashes: random.once_in(2),
+        }
+    }
+}
+
+impl World {
+    pub(super) fn fault(&mut self) {
+        if self.now >= FAULTS_END {
+            return;
+        }
+        self.plan_within(2_500 * MS, Event::Fault);
+        let any = *self.random.one_of(&self.wanted);
+        let leader = self.hosts.iter().position(|host| host.leader().is_some());
+        let host = leader.filter(|_| self.random.once_in(2)).unwrap_or(any);
+        let lasts = self.duration();
+        match *self.random.one_of(&self.profile.faults) {
+            Fault::Crash => self.crash(host),
+            // With `everysec` that may lose acknowledged writes.
+            Fault::PowerCutOfAll if self.profile.is_everysec => self.crash(host),
+            Fault::PowerCutOfAll => (0..N_HOSTS).for_each(|host| self.cut_power(host)),
+            Fault::Pause => self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END),
+            Fault::PauseAfterQuestion => self.stops_after_question = Some(lasts),
+            Fault::Isolation => self.fail_links(lasts, |from, to| from == host || to == host),
+            Fault::OneWayPartition => {
+                let is_deaf = self.random.once_in(2);
+                self.fail_links(lasts, |from, to| host == if is_deaf { to } else { from });
+            }
+            Fault::PartialPartition => {
+                let links = self.random.next();
+                self.fail_links(lasts, |from, to| links >> (from * N_HOSTS + to) & 1 == 1);
+            }
+            Fault::LostDisk if self.can_lose_data() => self.replace(host),
+            Fault::LostDisk => {}
+            Fault::HandOver => {
+                self.hand_over(host, any);
+                // It may hear nothing of what comes of that.
+                self.fail_links(lasts, |from, to| from == host || to == host);
+            }
+            Fault::Move => self.move_group(),
+        }
+    }
+
+    /// Half of all faults end about when the other replicas react.
+    fn duration(&mut self) -> u64 {
+        let (least, spread) = *self.random.one_of(&[(0, 4_000 * MS), (1_000 * MS, 800 * MS)]);
+        least + self.random.next() % spread
+    }
+
+    fn fail_links(&mut self, lasts: u64, fails: impl Fn(usize, usize) -> bool) {
+        let kinds = [Outage::Cut, Outage::Cut, Outage::Stalled, Outage::Erratic];
+        let outage = *self.random.one_of(&kinds);
+        let links = (0..N_HOSTS).flat_map(|from| (0..N_HOSTS).map(move |to| (from, to)));
+        for (from, to) in links.filter(|(from, to)| fails(*from, *to)) {
+            self.network.fail(from, to, outage, self.now + lasts);
+        }
+    }
+
+    /// The moment at which a candidate asks for votes is a good one for the network to fail it, and
+    /// for a paused leader to come back.
+    pub(super) fn disturb_election(&mut self, host: usize, messages: &[Message]) {
+        let asks = messages.iter().any(|it| it.msg_type == MessageType::MsgRequestVote);
+        if asks && self.profile.has_contested_elections && !self.random.once_in(3) {
+            let (until, soon) = (self.now + self.duration(), self.now + 400 * MS);
+            (0..N_HOSTS).for_each(|to| self.network.fail(host, to, Outage::Erratic, until));
+            self.hosts.iter_mut().for_each(|it| it.stands_until = it.stands_until.min(soon));
+        }
+    }
+
+    /// Perhaps has the process die in the write that it is about to make, or in one soon after.
+    pub(super) fn disturb_write(&mut self, host: usize) {
+        let is_aimed = self.profile.has_aimed_crashes && self.hosts[host].has_unusual_write();
+        if self.now >= FAULTS_END {
+            self.hosts[host].disk.crash_after(None);
+        } else if self.random.once_in(if is_aimed { 5 } else { 2_000 }) {
+            self.hosts[host].disk.crash_after(Some(self.random.below(6)));
+        }
+    }
+
+    /// The process dies, or its machine does.
+    pub(super) fn crash(&mut self, host: usize) {
+        if self.random.once_in(2) && (!self.profile.is_everysec || self.can_lose_data()) {
+            self.cut_power(host);
+        } else {
+            self.kill(host);
+        }
+    }
+
+    fn cut_power(&mut self, host: usize) {
+        self.kill(host);
+        self.hosts[host].disk.cut_power(&mut self.random);
+        if self.profile.is_everysec {
+            self.hosts[host].may_have_forgotten = true;
+            // Only then is it relied on that no connection outlives a reboot.
+            self.drop_messages_of(self.hosts[host].id);
+        }
+    }
+
+    /// It is there again after a while, or much sooner.
+    pub(super) fn kill(&mut self, host: usize) {
+        self.stop(host);
+        let (lasts, is_quick) = (self.duration(), self.random.once_in(2));
+        self.plan(if is_quick { lasts / 50 } else { lasts }, Event::Start(host));
+    }
+
+    /// Whether one replica can lose what it has: the others are a quorum, and know it.
+    fn can_lose_data(&self) -> bool {
+        let ids = self.wanted_ids();
+        !self.may_have_one_replica()
+            && self.hosts.iter().all(|host| !host.may_have_forgotten)
+            && self.wanted.iter().all(|host| self.hosts[*host].has_voters(&ids))
+    }
+
+    fn may_have_one_replica(&self) -> bool {
+        !self.profile.is_everysec && !self.profile.faults.contains(&Fault::LostDisk)
+    }
+
+    /// The replicas are to be on other hosts. Those that are removed go on running.
+    fn move_group(&mut self) {
+        let is_one = self.may_have_one_replica() && self.random.once_in(3);
+        self.wanted = (0..N_HOSTS).collect();
+        while self.wanted.len() > if is_one { 1 } else { 3 } {
+            self.wanted.remove(self.random.below(self.wanted.len() as u32) as usize);
+        }
+        for host in self.wanted.clone() {
+            self.plan(0, Event::Start(host));
+        }
+    }
+}

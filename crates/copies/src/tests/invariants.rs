@@ -1,0 +1,93 @@
+//! What has to hold at every moment. These checks find a fault where it arises, also in the many
+//! runs in which no client happens to see it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use raft::eraftpb::{Entry, Message, MessageType};
+
+use super::host::{Host, MIN_CLOCK_RATE};
+use crate::timing::LEASE;
+use crate::{CopyId, decode_message, encode_message};
+
+/// In microseconds, by the slowest clock.
+const MAX_LEASE: u64 = LEASE.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
+
+#[derive(Default)]
+pub(super) struct Invariants {
+    /// By term.
+    leaders: BTreeMap<u64, CopyId>,
+    /// What any replica has applied, by index.
+    applied: BTreeMap<u64, Entry>,
+    /// When a leader first asked to be confirmed, by term and question.
+    questions: BTreeMap<(u64, Bytes), u64>,
+    /// Until when a lease may rest on the answers of a replica.
+    confirmed_until: BTreeMap<CopyId, u64>,
+    /// The terms whose leader has told another replica to take over.
+    handovers: BTreeSet<u64>,
+}
+
+impl Invariants {
+    pub(super) fn last_applied(&self) -> u64 {
+        self.applied.last_key_value().map_or(0, |(index, _)| *index)
+    }
+
+    /// All replicas apply the same entries.
+    pub(super) fn check_applied(&mut self, entries: Vec<Entry>) {
+        for entry in entries {
+            let first = self.applied.entry(entry.index).or_insert_with(|| entry.clone());
+            assert_eq!(*first, entry, "replicas apply different entries");
+        }
+    }
+
+    /// A replica does not vote while a lease may rest on its answer. Whether the leader still uses
+    /// that lease depends on what it happens to hear.
+    pub(super) fn check_promise(&mut self, message: &Message, now: u64) {
+        let question = (message.term, message.context.clone());
+        match message.msg_type {
+            MessageType::MsgHeartbeat if !message.context.is_empty() => {
+                self.questions.entry(question).or_insert(now);
+            }
+            MessageType::MsgHeartbeatResponse if !message.context.is_empty() => {
+                let until = self.confirmed_until.entry(message.from).or_default();
+                *until = (self.questions[&question] + MAX_LEASE).max(*until);
+            }
+            MessageType::MsgTimeoutNow => drop(self.handovers.insert(message.term)),
+            MessageType::MsgRequestVote | MessageType::MsgRequestVoteResponse => {
+                let is_bound = self.confirmed_until.get(&message.from) > Some(&now);
+                let is_handover = self.handovers.contains(&(message.term - 1));
+                assert!(message.reject || !is_bound || is_handover, "a vote during a lease");
+            }
+            _ => {}
+        }
+    }
+
+    /// A term has one leader at most, and no lease outlasts the election of the next one.
+    pub(super) fn check_leaders(&mut self, hosts: &[Host], now: u64) {
+        let leaders = || hosts.iter().filter_map(|host| Some((host, host.leader()?)));
+        for (host, copy) in leaders() {
+            let first = *self.leaders.entry(copy.term()).or_insert(host.id);
+            assert_eq!(first, host.id, "a term has two leaders");
+        }
+        for (host, copy) in leaders() {
+            let is_deposed = self.leaders.range(copy.term() + 1..).next().is_some();
+            let has_lease = copy.answers_until() > Some(host.clock(now));
+            assert!(!(is_deposed && has_lease), "a leader is elected during the lease of another");
+        }
+    }
+}
+
+/// A replica says nothing that a power cut could make untrue, save for what `everysec` allows.
+pub(super) fn check_sent(message: &Message, sender: &Host, is_everysec: bool) {
+    assert_eq!(decode_message(encode_message(message).into()).as_ref(), Ok(message));
+    let (state, last_index) = sender.disk.durable();
+    let is_on_disk = match message.msg_type {
+        MessageType::MsgRequestPreVote | MessageType::MsgRequestPreVoteResponse => true,
+        _ if state.term != message.term || message.reject => state.term >= message.term,
+        MessageType::MsgRequestVote => state.vote == message.from,
+        MessageType::MsgRequestVoteResponse => state.vote == message.to,
+        MessageType::MsgAppendResponse => is_everysec || message.index <= last_index,
+        _ => true,
+    };
+    assert!(is_on_disk, "a message is sent before what it says is on disk: {message:?}");
+}
