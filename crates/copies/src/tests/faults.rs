@@ -80,7 +80,7 @@ impl World {
             }
             Fault::PartialPartition => {
                 let links = self.random.next();
-                self.fail_links(lasts, |from, to| links >> (from * N_HOSTS + to) & 1 == 1);
+                self.fail_links(lasts, |from, to| (links >> (from * N_HOSTS + to)) & 1 == 1);
             }
             Fault::LostDisk if self.can_lose_data() => self.replace(host),
             Fault::LostDisk => {}

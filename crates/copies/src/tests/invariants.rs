@@ -8,7 +8,7 @@ use raft::eraftpb::{Entry, Message, MessageType};
 
 use super::host::{Host, MIN_CLOCK_RATE};
 use crate::timing::LEASE;
-use crate::{CopyId, decode_message, encode_message};
+use crate::{CopyId, Log as _, decode_message, encode_message};
 
 /// In microseconds, by the slowest clock.
 const MAX_LEASE: u64 = LEASE.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
@@ -62,12 +62,16 @@ impl Invariants {
         }
     }
 
-    /// A term has one leader at most, and no lease outlasts the election of the next one.
+    /// A term has one leader at most, which is a voter. No lease outlasts the next election.
     pub(super) fn check_leaders(&mut self, hosts: &[Host], now: u64) {
         let leaders = || hosts.iter().filter_map(|host| Some((host, host.leader()?)));
         for (host, copy) in leaders() {
             let first = *self.leaders.entry(copy.term()).or_insert(host.id);
             assert_eq!(first, host.id, "a term has two leaders");
+            let members = copy.members();
+            let votes =
+                members.voters.contains(&host.id) || members.voters_outgoing.contains(&host.id);
+            assert!(votes, "a removed replica leads");
         }
         for (host, copy) in leaders() {
             let is_deposed = self.leaders.range(copy.term() + 1..).next().is_some();
@@ -75,6 +79,14 @@ impl Invariants {
             assert!(!(is_deposed && has_lease), "a leader is elected during the lease of another");
         }
     }
+}
+
+/// A replica that has just started goes by members whose quorums overlap with those of its log.
+pub(super) fn check_started(host: &Host) {
+    let applied = host.process.as_ref().map(|process| process.copy.applied());
+    let changes = host.disk.membership_changes().into_iter();
+    let n_unapplied = changes.filter(|index| Some(*index) > applied).count();
+    assert!(n_unapplied <= 1, "a replica starts {n_unapplied} membership changes behind");
 }
 
 /// A replica says nothing that a power cut could make untrue, save for what `everysec` allows.

@@ -11,7 +11,7 @@ use raft::eraftpb::{Message, MessageType};
 use super::disk::Disk;
 use super::faults::Profile;
 use super::host::{Answer, Answers, Asked, Host};
-use super::invariants::{Invariants, check_sent};
+use super::invariants::{Invariants, check_sent, check_started};
 use super::network::Network;
 use crate::{Amnesia, CopyId, LogFault, copy_id};
 
@@ -218,7 +218,10 @@ impl World {
         if self.hosts[host].process.is_none() {
             self.disturb_write(host);
             match self.hosts[host].start(self.now) {
-                Ok(()) => self.plan(0, Event::Wake { host, life: self.hosts[host].life }),
+                Ok(()) => {
+                    check_started(&self.hosts[host]);
+                    self.plan(0, Event::Wake { host, life: self.hosts[host].life });
+                }
                 Err(error) => self.die(host, &error),
             }
         }
