@@ -15,7 +15,6 @@ mod wire;
 
 use std::convert::Infallible;
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -110,8 +109,8 @@ fn stop_on_signal(
 /// end.
 fn begin_again() -> ! {
     let arguments = std::env::args_os().skip(1);
-    let program = std::env::current_exe();
-    let error = program.map_or_else(|error| error, |it| Command::new(it).args(arguments).exec());
+    let program = shell::program::command();
+    let error = program.map_or_else(|error| error, |mut it| it.args(arguments).exec());
     tracing::error!(%error, "the process ends, as it cannot begin again");
     std::process::exit(exit::FAILURE.into())
 }

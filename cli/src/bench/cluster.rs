@@ -71,7 +71,7 @@ impl Cluster {
         let output = File::create(directory.path().join("output"))
             .context("make a file for what the cluster prints")
             .map_err(Failure::storage)?;
-        let mut command = Command::new(std::env::current_exe().context("find this program")?);
+        let mut command = Command::from(shell::program::command().context("find this program")?);
         command
             .arg("local")
             .arg("--data")

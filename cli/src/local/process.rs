@@ -26,7 +26,7 @@ pub(super) async fn run(
 ) -> anyhow::Result<Option<String>> {
     let opened = LogFile::open(&role.log);
     let mut log = opened.with_context(|| format!("open the log {}", role.log.display()))?;
-    let mut child = Command::new(std::env::current_exe().context("find this program")?)
+    let mut child = Command::from(shell::program::command().context("find this program")?)
         .args(arguments)
         .stdin(Stdio::piped())
         .stdout(log.writer().context("open its log")?)

@@ -10,6 +10,7 @@ pub mod exit;
 pub mod net;
 pub mod open_files;
 pub mod panic;
+pub mod program;
 pub mod rng;
 pub mod seldom;
 pub mod signal;

@@ -56,7 +56,7 @@ impl Process {
     }
 
     async fn run(&self) -> io::Result<ExitStatus> {
-        let mut child = Command::new(std::env::current_exe()?)
+        let mut child = Command::from(shell::program::command()?)
             .args(std::env::args_os().skip(1))
             .args(&self.arguments)
             .arg("--exit-with-stdin")

@@ -1,0 +1,30 @@
+//! Shell. Starts the running program again, also after its file was replaced or deleted.
+
+use std::os::unix::fs::MetadataExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::Path;
+use std::process::Command;
+use std::{env, fs, io};
+
+/// On Linux, a link to the running program that outlasts the program's file name.
+const RUNNING: &str = "/proc/self/exe";
+
+/// A command that starts the version of the program that is running now.
+///
+/// A newer file at the same path is not started: it might not take this version's arguments, and it
+/// would upgrade stored data before anyone has decided to.
+///
+/// # Errors
+/// The operating system does not say where the program is.
+pub fn command() -> io::Result<Command> {
+    let inode = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
+    let path = env::current_exe();
+    let Some(running) = inode(Path::new(RUNNING)) else { return path.map(Command::new) };
+    // The path is preferred, because `ps` and `pgrep` name a process after its file.
+    if let Some(path) = path.ok().filter(|path| inode(path) == Some(running)) {
+        return Ok(Command::new(path));
+    }
+    let mut command = Command::new(RUNNING);
+    command.arg0(env::args_os().next().unwrap_or_default());
+    Ok(command)
+}
