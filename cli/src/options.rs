@@ -81,7 +81,7 @@ pub(crate) struct AccessOptions {
 impl AccessOptions {
     /// What the files hold.
     pub(crate) fn read(&self) -> Result<(Option<Secret>, Option<SecretFile>), Failure> {
-        let token = self.token_file.as_deref().map(Secret::read).transpose();
+        let token = self.token_file.as_deref().map(Secret::read_token).transpose();
         let password = self.password_file.clone().map(SecretFile::new).transpose();
         let token =
             token.map_err(|error| Failure::unavailable(format!("--token-file: {error}")))?;

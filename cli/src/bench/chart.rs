@@ -52,9 +52,9 @@ pub(super) fn run(args: &PlotArgs) -> Result<(), Failure> {
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
-    let mut text = String::new();
-    let read = File::open(path)?.take(MAX_CSV_BYTES + 1).read_to_string(&mut text)?;
+    let mut bytes = Vec::new();
+    let read = File::open(path)?.take(MAX_CSV_BYTES + 1).read_to_end(&mut bytes)?;
     let is_whole = read as u64 <= MAX_CSV_BYTES;
     ensure!(is_whole, "it has more than {MAX_CSV_BYTES} bytes: take a part of it");
-    Ok(text)
+    Ok(shell::text::decode(&bytes))
 }

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::fs::{self, OpenOptions};
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,8 +55,6 @@ pub(super) struct RunArgs {
 
 /// More say nothing new.
 const MAX_REPETITIONS: i64 = 100;
-/// A longer line than that is no header of ours.
-const MAX_HEADER_BYTES: u64 = 64 * 1024;
 
 /// One run in the JSON answer.
 #[derive(Debug, Serialize)]
@@ -171,8 +169,8 @@ fn failure(error: RunError) -> Failure {
 
 fn append(path: &Path, row: &Row) -> anyhow::Result<()> {
     let mut file = OpenOptions::new().create(true).read(true).append(true).open(path)?;
-    let mut header = String::new();
-    BufReader::new((&file).take(MAX_HEADER_BYTES)).read_line(&mut header)?;
-    file.write_all(table::append(&header, row)?.as_bytes())?;
+    let mut content = Vec::new();
+    (&file).take(table::MAX_CSV_BYTES).read_to_end(&mut content)?;
+    file.write_all(&table::append(&content, row)?)?;
     Ok(())
 }

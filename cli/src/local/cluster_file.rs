@@ -171,6 +171,8 @@ impl ClusterFile {
             format: u32,
         }
         let unreadable = |error: serde_json::Error| ClusterFileError::Unreadable(error.to_string());
+        let text = shell::text::decode(json);
+        let json = text.as_bytes();
         if !ring::is_whole(json) {
             return Err(ClusterFileError::Unreadable("it is not as it was written".to_owned()));
         }
@@ -257,6 +259,8 @@ pub(super) fn first_names(count: u16) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use shell::text::{BOM, Encoding};
+
     use super::*;
 
     /// A file of format 1 as it was first written; readers of all later versions read it.
@@ -300,6 +304,18 @@ mod tests {
             [false, true]
         );
         assert_eq!(serde_json::to_string_pretty(&cluster).expect("JSON"), FIXTURE.trim_end());
+    }
+
+    #[test]
+    fn a_file_that_an_editor_saved_again_is_read() {
+        let json = ring::seal(FIXTURE);
+        let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
+        for text in [&format!("{BOM}{json}\n\n"), json.trim_end(), &windows] {
+            for encoding in [Encoding::Utf8, Encoding::Utf16Le] {
+                let read = ClusterFile::from_json(&encoding.encode(text));
+                assert_eq!(read, Ok(ClusterFile::example()), "{encoding:?}: {text}");
+            }
+        }
     }
 
     #[test]

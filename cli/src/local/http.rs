@@ -257,7 +257,7 @@ fn parse(body: Result<Bytes, BytesRejection>) -> Result<WhichServers, Refusal> {
 fn parse_some<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, Refusal> {
     // A sequence would be read as the fields in their order.
     let object: serde_json::Map<String, serde_json::Value> =
-        serde_json::from_slice(body).map_err(|error| {
+        serde_json::from_str(&shell::text::decode(body)).map_err(|error| {
             Refusal::bad_request(format!("the body is no JSON object: {error}; give {fields}"))
         })?;
     serde_json::from_value(object.into()).map_err(|error| {

@@ -55,7 +55,7 @@ fn length(row: &Row) -> String {
 }
 
 fn day(row: &Row) -> String {
-    row.date.split('T').next().unwrap_or_default().to_owned()
+    row.date.split(['T', ' ']).next().unwrap_or_default().to_owned()
 }
 
 fn shared(rows: &[Row], plural: &str, text: impl Fn(&Row) -> String) -> Option<String> {

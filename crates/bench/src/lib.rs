@@ -12,6 +12,7 @@ mod error;
 mod keys;
 mod ledger;
 mod mix;
+mod number;
 mod outcome;
 mod pacer;
 mod plan;

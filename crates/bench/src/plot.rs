@@ -6,6 +6,7 @@ mod font;
 mod frame;
 mod render;
 mod scene;
+mod sheet;
 mod sweep;
 mod timeline;
 
@@ -14,14 +15,14 @@ mod tests;
 
 use std::collections::BTreeSet;
 
-use anyhow::{bail, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::ValueEnum;
 
 use crate::row::Row;
-use crate::table;
 use crate::timeline::IntervalRow;
 
 use distribution::{DistributionRow, MAX_SERIES};
+use sheet::Sheet;
 
 /// What a chart shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -62,14 +63,15 @@ pub fn draw(
 }
 
 fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<scene::Scene> {
-    let kind = match kind {
-        Some(kind) => kind,
-        None => guess(&table::columns(csv)?)?,
-    };
-    let remarks = table::remarks(csv).join(" ");
-    match kind {
+    let sheet = Sheet::parse(csv, |columns| guess(columns).is_some())?;
+    match kind.or_else(|| guess(&sheet.columns)).context("the columns are of no chart")? {
         Kind::Sweep => {
-            let rows: Vec<Row> = table::read(csv)?;
+            let mut rows: Vec<Row> = sheet.read()?;
+            for row in &mut rows {
+                if let Some(number) = sheet.number(&row.point) {
+                    row.point = number.to_string();
+                }
+            }
             demand_numbers(rows.iter().flat_map(|row| [row.p50_us, row.p99_us, row.throughput]))?;
             let sweeps: BTreeSet<&str> = rows.iter().map(|row| row.sweep.as_str()).collect();
             let names = Vec::from_iter(sweeps);
@@ -81,7 +83,9 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
             bail!("rows of {of}: give a CSV with one --sweep in it")
         }
         Kind::Distribution => {
-            let rows: Vec<DistributionRow> = table::read(csv)?;
+            let rows: Vec<DistributionRow> = sheet.read()?;
+            let has_servers = rows.iter().all(|row| !row.server.is_empty());
+            ensure!(has_servers, "a row names no server; take out totals and notes");
             demand_numbers(rows.iter().map(|row| row.keys))?;
             let series = rows.iter().map(|row| &row.series).collect::<BTreeSet<_>>().len();
             ensure!(
@@ -89,34 +93,29 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
                 "{series} series are more than the {MAX_SERIES} that can be told apart: take some \
                  out"
             );
-            Ok(distribution::draw(&rows, &remarks, title))
+            Ok(distribution::draw(&rows, &sheet.caption, title))
         }
         Kind::Timeline => {
-            let mut rows: Vec<IntervalRow> = table::read(csv)?;
+            let mut rows: Vec<IntervalRow> = sheet.read()?;
             let figures = |row: &IntervalRow| {
                 [row.seconds, row.throughput, row.p50_us, row.p99_us, row.max_us]
             };
             demand_numbers(rows.iter().flat_map(figures))?;
             rows.sort_by(|one, other| one.seconds.total_cmp(&other.seconds));
-            Ok(timeline::draw(&rows, &remarks, title))
+            Ok(timeline::draw(&rows, &sheet.caption, title))
         }
     }
 }
 
-fn guess(columns: &[String]) -> anyhow::Result<Kind> {
+/// The kind of chart that has these columns.
+fn guess(columns: &[String]) -> Option<Kind> {
     let kinds = [
         (Kind::Distribution, &["series", "server", "keys"][..]),
         (Kind::Sweep, &["sweep", "point"]),
         (Kind::Timeline, &["seconds", "handoffs"]),
     ];
     let has = |name: &&str| columns.iter().any(|column| column == name);
-    match kinds.into_iter().find(|(_, names)| names.iter().all(has)) {
-        Some((kind, _)) => Ok(kind),
-        None => bail!(
-            "the columns are of no chart: give a CSV of --csv with a sweep, one of --timeline, or \
-             one with the columns series,server,keys"
-        ),
-    }
+    kinds.into_iter().find(|(_, names)| names.iter().all(has)).map(|(kind, _)| kind)
 }
 
 fn demand_numbers(mut numbers: impl Iterator<Item = f64>) -> anyhow::Result<()> {

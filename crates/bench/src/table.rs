@@ -1,12 +1,55 @@
-//! Pure. CSV: rows to text and back, with what a file says of itself in lines that begin with `#`.
+//! Pure. CSV: writes rows, also into a file that a spreadsheet has saved in its own dialect.
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::Context as _;
+use csv::{ReaderBuilder, StringRecord, Trim, WriterBuilder};
 use serde::Serialize;
-use serde::de::DeserializeOwned;
+use shell::text::{self, Encoding};
+
+use crate::number;
 
 /// The largest CSV that is read.
 pub const MAX_CSV_BYTES: u64 = 64 << 20;
-const MAX_ROWS: usize = 200_000;
+/// The most rows above the header, such as titles.
+const MAX_TITLE_ROWS: usize = 100;
+const DELIMITERS: [u8; 4] = *b",;\t|";
+
+/// How a file is laid out.
+pub(crate) struct Layout {
+    pub(crate) delimiter: u8,
+    /// The names of the columns in lower case, with `_` between words.
+    pub(crate) columns: Vec<String>,
+    /// The number of rows up to and including the header.
+    n_head_rows: usize,
+}
+
+impl Layout {
+    /// Finds the first row that `is_header` accepts with one of the usual delimiters.
+    pub(crate) fn find(text: &str, is_header: impl Fn(&[String]) -> bool) -> Option<Self> {
+        DELIMITERS.into_iter().find_map(|delimiter| {
+            let rows = (1..=MAX_TITLE_ROWS + 1).zip(records(text, delimiter));
+            rows.map(|(n_head_rows, row)| Self { delimiter, columns: columns(&row), n_head_rows })
+                .find(|layout| is_header(&layout.columns))
+        })
+    }
+
+    /// The rows below the header, without empty ones and repetitions of the header.
+    pub(crate) fn rows(&self, text: &str) -> impl Iterator<Item = StringRecord> {
+        let is_data =
+            |row: &StringRecord| !row.as_slice().is_empty() && columns(row) != self.columns;
+        records(text, self.delimiter).skip(self.n_head_rows).filter(is_data)
+    }
+}
+
+/// Reading cannot fail: the text is in memory, and rows may differ in length.
+pub(crate) fn records(text: &str, delimiter: u8) -> impl Iterator<Item = StringRecord> {
+    let mut builder = ReaderBuilder::new();
+    builder.has_headers(false).flexible(true).trim(Trim::All).delimiter(delimiter);
+    builder.from_reader(text.as_bytes()).into_records().map_while(Result::ok)
+}
+
+fn columns(header: &StringRecord) -> Vec<String> {
+    header.iter().map(|name| name.to_ascii_lowercase().replace([' ', '-'], "_")).collect()
+}
 
 /// Rows as CSV, with a header.
 ///
@@ -20,93 +63,74 @@ pub fn write<R: Serialize>(rows: &[R]) -> anyhow::Result<String> {
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
-/// What to append to a file whose first line that is (nothing for a new file).
+/// The bytes that add a row to a file with this content, in the file's encoding, delimiter, decimal
+/// mark, line ending and column order. An empty file gets a header too.
 ///
 /// # Errors
-/// The file has other columns.
-pub fn append<R: Serialize>(first_line: &str, row: &R) -> anyhow::Result<String> {
-    let with_header = write(std::slice::from_ref(row))?;
-    let Some(first) = first_line.lines().next() else { return Ok(with_header) };
-    let line = with_header.strip_prefix(first).and_then(|rest| rest.strip_prefix('\n'));
-    let line = line.context(
+/// The file lacks some of the row's columns.
+pub fn append<R: Serialize>(file: &[u8], row: &R) -> anyhow::Result<Vec<u8>> {
+    let (encoding, text) = (Encoding::of(file), text::decode(file));
+    let ours = write(std::slice::from_ref(row))?;
+    if text.trim().is_empty() {
+        return Ok(encoding.encode(&ours));
+    }
+    let mut ours = records(&ours, b',');
+    let (names, cells) = ours.next().zip(ours.next()).context("a row without columns")?;
+    let has_all = |columns: &[String]| names.iter().all(|name| columns.iter().any(|it| it == name));
+    let layout = Layout::find(&text, has_all).context(
         "the columns of the file are not those of this version of ringkv: write to another file",
     )?;
-    Ok(line.to_owned())
-}
-
-/// The columns' names.
-///
-/// # Errors
-/// No CSV.
-pub(crate) fn columns(text: &str) -> anyhow::Result<Vec<String>> {
-    let mut reader = reader(text);
-    Ok(reader.headers().map_err(|error| not_ours(&error))?.iter().map(str::to_owned).collect())
-}
-
-/// Reads at least one row.
-///
-/// # Errors
-/// Other columns, or too many rows, or none.
-pub(crate) fn read<R: DeserializeOwned>(text: &str) -> anyhow::Result<Vec<R>> {
-    let rows = reader(text).into_deserialize().take(MAX_ROWS + 1).collect::<Result<Vec<R>, _>>();
-    let rows = rows.map_err(|error| not_ours(&error))?;
-    ensure!(rows.len() <= MAX_ROWS, "more than {MAX_ROWS} rows; take a part of the file");
-    ensure!(!rows.is_empty(), "no rows in it");
-    Ok(rows)
-}
-
-fn not_ours(error: &csv::Error) -> anyhow::Error {
-    anyhow!("{error}; take a file that `ringkv bench` has written")
-}
-
-/// What the file says of itself: the lines with `#`.
-pub(crate) fn remarks(text: &str) -> Vec<&str> {
-    text.lines().filter_map(|line| line.strip_prefix('#')).map(str::trim).collect()
-}
-
-fn reader(text: &str) -> csv::Reader<&[u8]> {
-    csv::ReaderBuilder::new().comment(Some(b'#')).trim(csv::Trim::All).from_reader(text.as_bytes())
+    let first_row = layout.rows(&text).next().unwrap_or_default();
+    let has_decimal_comma = number::decimal_mark(first_row.iter()) == Some(',');
+    let cell = |column: &String| match names.iter().zip(&cells).find(|(name, _)| name == column) {
+        Some((_, cell)) if has_decimal_comma && cell.parse::<f64>().is_ok() => {
+            cell.replace('.', ",")
+        }
+        Some((_, cell)) => cell.to_owned(),
+        None => String::new(),
+    };
+    let mut writer = WriterBuilder::new().delimiter(layout.delimiter).from_writer(Vec::new());
+    writer.write_record(layout.columns.iter().map(cell))?;
+    let line = String::from_utf8(writer.into_inner()?)?;
+    let end = if text.contains("\r\n") { "\r\n" } else { "\n" };
+    let start = if text.ends_with(['\n', '\r']) { "" } else { end };
+    Ok(encoding.encode(&format!("{start}{}{end}", line.trim_end_matches('\n'))))
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-    use crate::row::Row;
+
+    #[derive(Serialize)]
+    struct Run {
+        mix: &'static str,
+        p50_us: f64,
+    }
+
+    const RUN: Run = Run { mix: "get=70,set=30", p50_us: 12.5 };
 
     #[test]
-    fn a_file_grows_by_rows_under_one_header() {
-        let mut file = String::new();
-        let row = Row { mix: "get=70,set=30".to_owned(), rate: Some(5), ..Row::default() };
-        let rows = [row, Row { p99_us: 12.5, preload: true, ..Row::default() }];
-        for row in &rows {
-            file.push_str(&append(&file, row).expect("appended"));
+    fn a_row_is_appended_in_the_dialect_of_the_file() {
+        for (file, appended) in [
+            ("", "mix,p50_us\n\"get=70,set=30\",12.5\n"),
+            ("mix,p50_us\na,1.5\n", "\"get=70,set=30\",12.5\n"),
+            ("\u{feff}mix;p50_us\r\na;1,5\r\n", "get=70,set=30;12,5\r\n"),
+            ("Results\n\n\"P50 us\"\tnote\tMix\n1.5\t\ta", "\n12.5\t\tget=70,set=30\n"),
+        ] {
+            assert_eq!(append(file.as_bytes(), &RUN).expect(file), appended.as_bytes(), "{file}");
         }
-        assert_eq!(file.lines().count(), 3);
-        assert_eq!(read::<Row>(&file).expect("rows"), rows);
-        assert_eq!(columns(&file).expect("columns").first().map(String::as_str), Some("version"));
-        let error = append("date,version\n", &rows[0]).expect_err("other columns");
-        assert!(error.to_string().contains("write to another file"), "{error}");
+        let utf16 = |text| Encoding::Utf16Le.encode(text);
+        let appended = append(&utf16("\u{feff}mix\tp50_us\r\n"), &RUN).expect("appended");
+        assert_eq!(appended, utf16("get=70,set=30\t12.5\r\n"));
     }
 
     #[test]
-    fn what_is_no_table_is_refused() {
-        for bad in ["", "version\n", "a,b\n1\n", "a\n1\n"] {
-            assert!(read::<Row>(bad).is_err(), "{bad:?}");
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn a_row_reads_back_as_it_is_written(
-            target in "[ -~]{0,30}[!-~]", seconds in prop::option::of(0.0..1e6),
-            throughput in 0.0..1e9, operations: u64,
-        ) {
-            let target = target.trim().to_owned();
-            let row = Row { target, seconds, throughput, operations, ..Row::default() };
-            let text = write(std::slice::from_ref(&row)).expect("csv");
-            prop_assert_eq!(read::<Row>(&text).expect("rows"), [row]);
+    fn a_file_without_our_header_is_refused() {
+        let titled = |n_rows| "title\n".repeat(n_rows) + "mix,p50_us\n";
+        assert!(append(titled(MAX_TITLE_ROWS).as_bytes(), &RUN).is_ok());
+        for file in ["date,mix\n", &titled(MAX_TITLE_ROWS + 1)] {
+            let error = append(file.as_bytes(), &RUN).expect_err("other columns");
+            assert!(error.to_string().contains("write to another file"), "{error}");
         }
     }
 }

@@ -8,12 +8,13 @@ use std::sync::Arc;
 
 use hyper::header::HeaderValue;
 use resp::redis::PasswordCheck;
+use shell::text::{self, BOM, Encoding};
 use subtle::ConstantTimeEq as _;
 
 /// The longest secret.
 pub const MAX_SECRET_BYTES: usize = 512;
-/// The longest file of a secret: it may end with white space.
-const MAX_FILE_BYTES: usize = MAX_SECRET_BYTES + 64;
+/// The longest file of a secret: it may be in UTF-16, and end with blank lines.
+const MAX_FILE_BYTES: usize = 8 * MAX_SECRET_BYTES;
 
 /// A token or a password. It has no text of its own, so that no log can show it.
 #[derive(Clone)]
@@ -88,6 +89,14 @@ fn too_long() -> SecretError {
     SecretError(format!("it is longer than {MAX_SECRET_BYTES} bytes"))
 }
 
+/// Removes byte order marks, and the white space that they hid from trimming.
+fn without_bom(mut bytes: &[u8]) -> &[u8] {
+    while let Some(rest) = bytes.strip_prefix(BOM.as_bytes()) {
+        bytes = rest.trim_ascii_start();
+    }
+    bytes
+}
+
 impl Secret {
     /// These bytes without the white space around them.
     ///
@@ -95,10 +104,10 @@ impl Secret {
     /// Nothing is left, it is too long, or it could not be sent in an HTTP header.
     pub fn new(bytes: &[u8]) -> Result<Self, SecretError> {
         let bytes = bytes.trim_ascii();
-        if bytes.is_empty() {
+        if without_bom(bytes).is_empty() {
             return Err(SecretError("it is empty".to_owned()));
         }
-        if bytes.len() > MAX_SECRET_BYTES {
+        if without_bom(bytes).len() > MAX_SECRET_BYTES {
             return Err(too_long());
         }
         if bytes.iter().any(u8::is_ascii_control) {
@@ -108,18 +117,32 @@ impl Secret {
         Ok(Self(bytes.into()))
     }
 
-    /// The content of a file.
+    /// The password in a file, as an editor shows it: UTF-16 is converted to UTF-8, and a byte
+    /// order mark is dropped.
     ///
     /// # Errors
     /// It cannot be read, or is no secret.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
+        Self::read_token(path).map(|secret| Self(without_bom(&secret.0).into()))
+    }
+
+    /// As [`Secret::read`], but keeps a UTF-8 byte order mark. Older releases take the mark for a
+    /// part of the token, and expect it from their peers during a rolling upgrade.
+    ///
+    /// # Errors
+    /// It cannot be read, or is no secret.
+    pub fn read_token(path: &Path) -> Result<Self, SecretError> {
         let mut bytes = Vec::new();
         let read = File::open(path)
             .and_then(|file| file.take(MAX_FILE_BYTES as u64 + 1).read_to_end(&mut bytes));
         let shown = path.display();
         let secret = match read {
             Ok(length) if length > MAX_FILE_BYTES => Err(too_long()),
-            Ok(_) => Self::new(&bytes),
+            // Raw bytes come first, because a random secret may start like UTF-16.
+            Ok(_) => Self::new(&bytes).or_else(|error| match Encoding::of(&bytes) {
+                Encoding::Utf16Le | Encoding::Utf16Be => Self::new(text::decode(&bytes).as_bytes()),
+                Encoding::Utf8 | Encoding::Windows1252 => Err(error),
+            }),
             Err(error) => {
                 return Err(SecretError(format!("cannot read the secret in {shown}: {error}")));
             }
@@ -127,9 +150,10 @@ impl Secret {
         secret.map_err(|why| SecretError(format!("the secret in {shown} is refused: {why}")))
     }
 
-    /// Whether it is this one. How long that takes tells nothing but the lengths.
+    /// Whether it is this one. How long that takes tells nothing but the lengths. A byte order
+    /// mark is ignored on both sides, because some clients send their file as it is.
     pub fn is(&self, given: &[u8]) -> bool {
-        self.0.ct_eq(given).into()
+        without_bom(&self.0).ct_eq(without_bom(given)).into()
     }
 
     /// For whoever sends it to somebody.
@@ -221,6 +245,37 @@ mod tests {
         assert!(read(&padded(MAX_FILE_BYTES - 1)).is_ok_and(|secret| secret.is(b"x")));
         let error = read(&padded(MAX_FILE_BYTES)).expect_err("too long");
         assert!(error.to_string().contains("longer than"), "{error}");
+    }
+
+    fn file_with(content: &[u8]) -> tempfile::NamedTempFile {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(&file, content).expect("written");
+        file
+    }
+
+    #[test]
+    fn a_password_is_what_an_editor_shows() {
+        for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
+            for password in ["sésame", &"x".repeat(MAX_SECRET_BYTES)] {
+                for (start, end) in [("", ""), (BOM, ""), (BOM, "\r\n"), (BOM, " \r\n\r\n\r\n")] {
+                    let file = file_with(&encoding.encode(&format!("{start}{password}{end}")));
+                    let secret = Secret::read(file.path()).expect("a secret");
+                    assert_eq!(secret.reveal(), password.as_bytes(), "{encoding:?}");
+                }
+            }
+            let empty = file_with(&encoding.encode("\u{feff}\r\n"));
+            assert!(Secret::read(empty.path()).is_err(), "{encoding:?}");
+        }
+    }
+
+    #[test]
+    fn the_raw_bytes_of_a_file_still_work() {
+        for raw in [&b"\xef\xbb\xbfsecret"[..], b"caf\xe9", b"\xff\xfeab"] {
+            let file = file_with(raw);
+            assert!(Secret::read(file.path()).expect("a password").is(raw), "{raw:?}");
+            assert_eq!(Secret::read_token(file.path()).expect("a token").reveal(), raw);
+        }
+        assert!(!Secret::new(b"secret").expect("a secret").is(BOM.as_bytes()));
     }
 
     #[test]

@@ -79,7 +79,7 @@ impl FileRingStore {
             let place = self.path.display().to_string();
             RingStoreError::Invalid { place, error }
         };
-        match fs::read(&self.path) {
+        match fs::read(&self.path).map(|bytes| shell::text::decode(&bytes).into_bytes()) {
             Ok(json) if !ring::is_whole(&json) => {
                 Err(invalid(DocumentError::Unreadable("it is not as it was written".to_owned())))
             }

@@ -14,12 +14,12 @@ pub fn seal(json: &str) -> String {
 }
 
 /// Whether nothing has changed since [`seal`]. Files without a checksum are older, and taken as
-/// they are.
+/// they are. White space at the end, which editors add and remove, does not count.
 #[must_use]
 pub fn is_whole(json: &[u8]) -> bool {
     let at = json.windows(MEMBER.len()).rposition(|window| window == MEMBER.as_bytes());
     at.and_then(|at| json.split_at_checked(at))
-        .is_none_or(|(members, end)| end == end_of(members).as_bytes())
+        .is_none_or(|(members, end)| end.trim_ascii_end() == end_of(members).trim_end().as_bytes())
 }
 
 fn end_of(members: &[u8]) -> String {

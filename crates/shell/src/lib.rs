@@ -16,6 +16,7 @@ pub mod seldom;
 pub mod signal;
 #[cfg(feature = "simulation")]
 pub mod simulation;
+pub mod text;
 
 #[cfg(test)]
 mod tests;

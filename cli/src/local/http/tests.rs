@@ -96,7 +96,7 @@ fn accepted_changes_are_kept_and_retarget_each_other() {
         ("POST", "/add-server", " \n", 202, r#""joining":["kv-2"]"#),
         ("POST", "/add-server", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),
         ("POST", "/remove-server", r#"{"name": "kv-1"}"#, 202, r#""leaving":["kv-1"]"#),
-        ("POST", "/remove-server", "{}", 202, r#""leaving":["kv-4"]"#),
+        ("POST", "/remove-server", "\u{feff}{}\r\n", 202, r#""leaving":["kv-4"]"#),
         ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":["kv-3"]"#),
         ("POST", "/scale", r#"{"servers": 2}"#, 202, r#""leaving":[]"#),
     ]);

@@ -31,6 +31,23 @@ fn committed_charts_are_those_of_their_tables() {
     }
 }
 
+#[test]
+fn a_table_that_a_spreadsheet_saved_gives_the_same_chart() {
+    for (name, csv, _) in figures().into_iter().filter(|(_, csv, _)| !csv.contains('"')) {
+        let cell = |cell: &str| match cell.parse::<f64>() {
+            Ok(_) => cell.replace('.', ","),
+            Err(_) => cell.replace("true", "TRUE").replace("false", "FALSE"),
+        };
+        let line = |line: &str| match line.starts_with('#') {
+            true => format!("\"{line}\";;\r\n"),
+            false => line.split(',').map(cell).collect::<Vec<_>>().join(";") + "\r\n",
+        };
+        let saved = format!("Results;;\r\n{};;\r\n", csv.lines().map(line).collect::<String>());
+        let drawn = |csv| draw(csv, None, None, Format::Svg).expect(&name);
+        assert!(drawn(&saved) == drawn(&csv), "{name}");
+    }
+}
+
 /// Left, top, right, bottom of each text.
 fn text_boxes(scene: &Scene) -> Vec<(&str, [f64; 4])> {
     let texts = scene.shapes.iter().filter_map(|shape| match shape {
@@ -92,6 +109,7 @@ fn what_cannot_be_drawn_is_refused() {
         ("a,b\n1,2\n", "no chart"),
         (&sweeps(&[""]), "no sweep"),
         (&sweeps(&["clients", "mix"]), "several sweeps (clients, mix)"),
+        ("series,server,keys\na,b,1\nTotal,,1\n", "no server"),
         ("series,server,keys\na,b,-1\n", "negative"),
         ("series,server,keys\na,b,NaN\n", "none at all"),
         (&format!("series,server,keys\n{many}"), "7 series"),
