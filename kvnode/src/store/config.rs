@@ -1,5 +1,7 @@
 //! Pure. How a store works.
 
+use std::time::Duration;
+
 /// When a write may be answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
@@ -23,6 +25,8 @@ pub struct StoreConfig {
     /// Disk space that is reserved for whatever frees space. Where no more than it is left, and
     /// what the engine's own work may need, writes that grow the store are to be refused.
     pub disk_reserve_bytes: u64,
+    /// How often the tables are checked for space that deleted and overwritten records take.
+    pub garbage_interval: Duration,
 }
 
 impl StoreConfig {
@@ -35,6 +39,7 @@ impl StoreConfig {
             memtable_bytes: 16 << 20,
             journal_bytes: 128 << 20,
             disk_reserve_bytes: 64 << 20,
+            garbage_interval: Duration::from_secs(10),
         }
     }
 }

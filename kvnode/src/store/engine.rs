@@ -6,6 +6,7 @@
 mod checkpoint;
 mod disk;
 mod frame;
+mod garbage;
 mod journal;
 mod last_sync;
 mod lsm_error;
@@ -136,8 +137,8 @@ pub trait Engine: Send + Sync {
         0
     }
 
-    /// To be called about once a second with whether the volume is full: then what was deleted or
-    /// overwritten leaves the disk. Returns before that is done.
+    /// To be called about once a second with whether the volume is full: then even small amounts of
+    /// what was deleted or overwritten leave the disk. Returns before that is done.
     fn manage_space(&self, _is_full: bool) -> Result<(), StoreError> {
         Ok(())
     }

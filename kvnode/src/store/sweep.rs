@@ -2,8 +2,8 @@
 //!
 //! Each record with an expiry has an index entry, written in the same batch: expiry (8 bytes,
 //! big-endian), then the record key. What does not fit into an engine's key is in the entry's
-//! value. Entries of records that were overwritten or removed stay until they are due; the reader
-//! drops them.
+//! value. Entries of records that were overwritten or removed stay until they are due, unless
+//! they become the majority; the reader drops them.
 
 use std::ops::Bound;
 
@@ -16,6 +16,8 @@ use super::{RecordKey, Store, StoreError};
 /// The longest key that the engine takes.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
+/// Fewer stale entries are not worth a pass over the index.
+const MIN_STALE_ENTRIES: u64 = 10_000;
 
 /// Key and value of an index entry.
 pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
@@ -79,6 +81,35 @@ impl Sweeper {
             self.store.change(|_| Ok(stale))?;
         }
         Ok(Due { keys, has_more })
+    }
+
+    /// Whether most entries are stale, given the number of live records that have an expiry.
+    pub(crate) fn is_mostly_stale(&self, n_expiring: u64) -> bool {
+        let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
+        let entries = self.store.engine.scan(Table::Expiry, Bound::Unbounded, Bound::Unbounded);
+        entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
+    }
+
+    /// Drops the stale ones among the next `limit` entries, due or not; whether more may follow.
+    pub(crate) fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
+        let after = self.after.take();
+        let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
+        let entries = self.store.engine.scan(Table::Expiry, from, Bound::Unbounded);
+        let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
+        let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
+        // No commit may come in between: it could give a key the same expiry again.
+        self.store.change(|_| {
+            let mut stale = Vec::new();
+            for (entry_key, rest) in entries {
+                match decode_entry(&entry_key, &rest) {
+                    Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
+                    _ => stale.push(Change::Remove(Table::Expiry, entry_key)),
+                }
+            }
+            Ok(stale)
+        })?;
+        self.after = last;
+        Ok(self.after.is_some())
     }
 
     fn is_current(&self, expiry_ms: u64, key: &RecordKey) -> Result<bool, StoreError> {

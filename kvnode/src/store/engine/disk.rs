@@ -5,6 +5,7 @@
 //! compacts tables. A commit waits for them only where they are far behind. Lock order: `log`,
 //! `last_sync`, `work`, `memtables`.
 
+mod collector;
 mod compaction;
 mod copied;
 mod space;
@@ -56,6 +57,8 @@ pub(super) struct Shared {
     last_sync: Mutex<LastSync>,
     /// Journals from this one on stay, whatever tables hold.
     kept_journals: AtomicU64,
+    /// Held while journals are removed.
+    removing: Mutex<()>,
     memtables: RwLock<Memtables>,
     tables: Tables,
     reserve: Reserve,
@@ -81,6 +84,8 @@ struct Work {
     is_full: bool,
     /// When deletions were last brought to the tables for that.
     flushed_at: Option<Instant>,
+    /// When commits last filled a memtable.
+    filled_at: Option<Instant>,
     /// New tables cannot even be merged with each other.
     is_unmerged: bool,
 }
@@ -136,6 +141,7 @@ impl DiskEngine {
             log: Mutex::new(log),
             last_sync: Mutex::new(last_sync),
             kept_journals: AtomicU64::new(u64::MAX),
+            removing: Mutex::new(()),
             memtables: RwLock::new(memtables),
             tables,
             reserve,
@@ -305,6 +311,7 @@ impl Shared {
         let mut work = self.work.lock();
         self.changed.wait_while(&mut work, has_no_room);
         work.check()?;
+        work.filled_at = Some(Instant::now());
         drop(work);
         self.begin_memtable(log)
     }
@@ -353,7 +360,7 @@ impl Shared {
             if self.unless_no_space(written)?.is_none() {
                 continue;
             }
-            let removed = self.remove_journals(oldest.journal)?;
+            let removed = self.remove_journals(oldest.journal + 1)?;
             // Freed here, where nobody waits for it.
             let mut memtables = self.memtables.write();
             let written = memtables.full.pop_back();
@@ -368,17 +375,20 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes the journals up to this one, save for those that are kept. They are still open.
-    fn remove_journals(&self, last: u64) -> io::Result<Vec<File>> {
-        let end = self.kept_journals.load(Ordering::Relaxed).min(last + 1);
+    /// Removes the journals before this one, save for those that are kept. They are still open.
+    fn remove_journals(&self, end: u64) -> io::Result<Vec<File>> {
+        let _removing = self.removing.lock();
+        let end = self.kept_journals.load(Ordering::Relaxed).min(end);
         let mut removed = Vec::new();
         for number in numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
             let path = path_of(&self.dir, number);
             removed.push(File::options().write(true).open(&path)?);
             std::fs::remove_file(path)?;
         }
-        // If one came back without later ones, its old values would count as the newest.
-        sync_dir(&self.dir)?;
+        if !removed.is_empty() {
+            // If one came back without later ones, its old values would count as the newest.
+            sync_dir(&self.dir)?;
+        }
         Ok(removed)
     }
 

@@ -142,6 +142,11 @@ impl Memtable {
             .map(|value| value.as_deref().map(Bytes::copy_from_slice))
     }
 
+    /// Whether it has a value or a removal for the key.
+    pub(super) fn contains(&self, table: Table, key: &Key) -> bool {
+        self.contents.read().get(table, key).is_some()
+    }
+
     /// Whether a record was removed.
     pub(super) fn has_removals(&self) -> bool {
         self.with_entries(Table::Records, |records| records.values().any(Option::is_none))

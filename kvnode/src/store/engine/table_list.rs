@@ -142,7 +142,7 @@ fn scan_run(tables: Vec<lsm_tree::Table>, range: (Bound<Slice>, Bound<Slice>)) -
     }))
 }
 
-fn read_error(table: &lsm_tree::Table, error: &lsm_tree::Error) -> StoreError {
+pub(super) fn read_error(table: &lsm_tree::Table, error: &lsm_tree::Error) -> StoreError {
     StoreError::Unreadable { path: table.path.to_path_buf(), detail: describe(error) }
 }
 

@@ -3,6 +3,8 @@
 //! Its own memtables stay empty: ours are written out as tables directly. A strategy cannot tell
 //! that it found nothing to compact, so the number of a tree's list of tables is watched.
 
+mod blocks;
+mod estimate;
 mod rewrite;
 
 use std::fmt::Display;
@@ -14,7 +16,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
 use bytes::Bytes;
-use lsm_tree::compaction::{Leveled, PullDown};
+use lsm_tree::compaction::{Leveled, MoveDown, PullDown};
 use lsm_tree::config::{
     BloomConstructionPolicy, FilterPolicy, FilterPolicyEntry, RestartIntervalPolicy,
 };
@@ -47,6 +49,9 @@ const MIN_UNSORTED_IN_HASTE: u8 = 16;
 /// How much larger new tables are when space is reclaimed. With the usual size they stay below that
 /// at which lsm-tree begins another one.
 const RECLAIMED_TABLE_FACTOR: u8 = 3;
+/// Tables of up to this many memtables are merged all at once to collect garbage. That takes about
+/// as long as the largest regular compaction, for which writes already allow.
+const MAX_MERGED_MEMTABLES: u64 = 32;
 /// So many entries are worth a second thread.
 const MIN_SHARED: usize = 1_000;
 
@@ -143,7 +148,7 @@ impl Tables {
             .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.table_bytes)
             .with_l0_threshold(1)
             .with_level_ratio_policy(vec![ratio, 10.0]);
-        if self.compact_with(&new_tables)? {
+        if self.compact_with(&new_tables)? || self.merge_unsorted()? {
             return Ok(true);
         }
         let rewritten = self.rewrite_next(pass)?;
@@ -155,13 +160,66 @@ impl Tables {
         Ok(rewritten != Rewritten::End)
     }
 
+    /// A step towards tables without garbage; `false` once there is nothing more to do. The step
+    /// writes at most `max_bytes`, or as much as a regular compaction.
+    pub(super) fn collect(&self, pass: &mut Pass, max_bytes: u64) -> Result<bool, StoreError> {
+        if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.table_bytes) {
+            self.compact_each(|tree| match tree.table_count() {
+                0 => Ok(()),
+                _ => tree.major_compact(self.table_bytes, NEWEST),
+            })?;
+            return Ok(false);
+        }
+        if !pass.is_draining && self.reclaim(pass)? {
+            return Ok(true);
+        }
+        // Only the last level drops tombstones and is rewritten, so the middle levels are drained
+        // into it. The first sorted level gets a large limit and the others that of one table:
+        // if all were over their limits, lsm-tree would add another level.
+        let drain = Leveled::default()
+            .with_table_target_size(self.table_bytes)
+            .with_l0_threshold(u8::MAX)
+            .with_level_ratio_policy(vec![1.0 / f32::from(u8::MAX), 1.0]);
+        let was_draining = pass.is_draining;
+        pass.is_draining = self.compact_with(&drain)?;
+        Ok(was_draining || pass.is_draining)
+    }
+
+    /// Merges new tables into the first sorted level; whether there were any. Leveled compaction
+    /// does not get to them while it prefers a level in which it then finds nothing to merge.
+    fn merge_unsorted(&self) -> Result<bool, StoreError> {
+        self.compact_each(|tree| {
+            let mut used = (0..u8::MAX)
+                .map_while(|level| Some((level, tree.level_table_count(level.into())?)))
+                .filter(|(_, n_tables)| *n_tables > 0)
+                .map(|(level, _)| level);
+            match (used.next(), used.next(), used.next()) {
+                // With a level below it, so that this never rewrites the whole tree.
+                (Some(0), Some(first), Some(_)) => {
+                    tree.compact(Arc::new(PullDown(0, first)), NEWEST)
+                }
+                _ => Ok(()),
+            }
+        })
+    }
+
     /// Whether any tree has other tables after this.
     fn compact_with(&self, strategy: &Leveled) -> Result<bool, StoreError> {
+        self.compact_each(|tree| {
+            close_gaps(tree)?;
+            tree.compact(Arc::new(strategy.clone()), NEWEST)
+        })
+    }
+
+    /// Runs a compaction in each tree; whether any has other tables after this.
+    fn compact_each(
+        &self,
+        compact: impl Fn(&AnyTree) -> lsm_tree::Result<()>,
+    ) -> Result<bool, StoreError> {
         let mut has_changed = false;
         for tree in &self.trees {
             let before = tree.lsm.current_version().id();
-            let strategy = Arc::new(strategy.clone());
-            let compacted = self.write(|| Ok(tree.lsm.compact(strategy, NEWEST)?));
+            let compacted = self.write(|| Ok(compact(&tree.lsm)?));
             compacted.map_err(|error| {
                 let _alone = self.writing.write();
                 compaction_error(tree, error)
@@ -272,6 +330,20 @@ impl Tables {
 
     pub(super) fn n_bytes(&self) -> u64 {
         self.trees.iter().map(|tree| tree.tables().n_bytes).sum()
+    }
+}
+
+/// Moves sorted levels down into empty ones, which mass deletion leaves behind. Leveled compaction
+/// asserts that the level below the one it picks has tables.
+fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
+    loop {
+        let levels = tree.current_version();
+        let n_runs = |level: u8| levels.level(level.into()).map(|level| level.run_count());
+        let mut sorted = (1..u8::MAX).take_while(|level| n_runs(*level).is_some());
+        let above_gap =
+            sorted.find(|level| (n_runs(*level), n_runs(level + 1)) == (Some(1), Some(0)));
+        let Some(level) = above_gap else { return Ok(()) };
+        tree.compact(Arc::new(MoveDown(level, level + 1)), NEWEST)?;
     }
 }
 

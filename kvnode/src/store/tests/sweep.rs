@@ -52,3 +52,18 @@ fn a_damaged_record_does_not_stop_the_sweep() {
     let error = store.get(&damaged).unwrap_err();
     assert!(!error.is_fatal() && error.to_string().contains("damaged"), "{error}");
 }
+
+#[test]
+fn entries_of_deleted_records_go_before_they_are_due_once_they_are_many() {
+    let (_engine, store) = new_memory_store(Durability::EverySec);
+    let keys: Vec<_> = (0..10_002_u32).map(|n| RecordKey::new(&n.to_be_bytes())).collect();
+    let record = expiring(1, "v", Some(1 << 50));
+    let puts: Vec<_> = keys.iter().map(|key| Op::Put(key.clone(), record.clone())).collect();
+    store.commit(&puts).unwrap();
+    let mut sweeper = Sweeper::new(store.clone());
+    assert!(!sweeper.is_mostly_stale(10_002));
+    store.commit(&Vec::from_iter(keys[1..].iter().cloned().map(Op::Remove))).unwrap();
+    assert!(sweeper.is_mostly_stale(1) && !sweeper.is_mostly_stale(2));
+    while sweeper.prune(1_000).unwrap() {}
+    assert_eq!(due(&store, 1 << 50, 2), Due { keys: keys[..1].to_vec(), has_more: false });
+}

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
+use super::collector::Collector;
 use super::{Shared, Work};
 use crate::store::StoreError;
 use crate::store::engine::tables::Pass;
@@ -40,12 +41,14 @@ impl Work {
 impl Shared {
     pub(super) fn compact(&self) -> Result<(), StoreError> {
         let (mut reach, mut paused_until, mut pass) = (Reach::All, Instant::now(), Pass::default());
+        let mut collector = Collector::new(self);
         loop {
             let is_idle = |work: &mut Work| {
                 work.stopped.is_none() && !std::mem::take(&mut work.is_uncompacted)
             };
             let mut work = self.work.lock();
-            self.changed.wait_while_for(&mut work, is_idle, PAUSE);
+            let until_due = collector.deadline().saturating_duration_since(Instant::now());
+            self.changed.wait_while_for(&mut work, is_idle, until_due.min(PAUSE));
             if work.stopped.is_some() {
                 return Ok(());
             }
@@ -54,9 +57,15 @@ impl Shared {
             if Instant::now() >= paused_until {
                 reach = Reach::All;
             }
+            if is_full || reach != Reach::All {
+                collector.postpone(self);
+            }
             let compacted = match reach {
                 Reach::All if is_full => self.tables.reclaim(&mut pass),
-                Reach::All => self.tables.compact(self.is_late()),
+                Reach::All => match self.tables.compact(self.is_late()) {
+                    Ok(false) => collector.step(self, &mut pass),
+                    compacted => compacted,
+                },
                 Reach::New => self.tables.merge_new(max_unsorted),
                 Reach::Nothing if self.tables.n_unsorted() < MAX_UNMERGED => Ok(false),
                 Reach::Nothing => {

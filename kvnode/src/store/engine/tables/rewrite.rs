@@ -1,4 +1,4 @@
-//! Shell. Frees the space of dead entries in the last level of the records, one table at a time.
+//! Shell. Frees the space of dead entries in the last level of a tree, one table at a time.
 //!
 //! lsm-tree merges a table with what it overlaps in the next level, or a whole tree at once, and
 //! needs space for the result beside its sources. On a full volume there is none. So a table of the
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use lsm_tree::compaction::MoveDown;
 use lsm_tree::{AbstractTree as _, InternalValue, KeyRange, UserKey};
 
+use super::blocks::data_blocks;
 use super::{NEWEST, Tables, Tree};
 use crate::store::StoreError;
 use crate::store::engine::Table;
@@ -20,9 +21,17 @@ const MAX_BYTES_PER_DEAD: u64 = 32;
 /// The longest key that lsm-tree takes.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
-/// One pass over the tables of the last level.
+/// The progress of reclaiming space.
 #[derive(Debug, Default)]
 pub(in super::super) struct Pass {
+    /// Whether the middle levels are being drained, between two passes over the last level.
+    pub(super) is_draining: bool,
+    trees: [TreePass; Table::ALL.len()],
+}
+
+/// One pass over the tables of a tree's last level.
+#[derive(Debug, Default)]
+struct TreePass {
     /// Up to where it has come.
     done: Option<UserKey>,
     /// The list of tables at its start. With another one at its end a new pass follows: deletions
@@ -46,18 +55,22 @@ pub(super) enum Rewritten {
 impl Tables {
     /// Goes on with a pass until something is to be done or was done, or to its end.
     pub(super) fn rewrite_next(&self, pass: &mut Pass) -> Result<Rewritten, StoreError> {
-        let tree = &self.trees[Table::Records as usize];
-        loop {
-            // Nothing newer may be written out between the decision what is dead and its effect.
-            match self.compact_alone(tree, || rewrite_after(tree, pass))? {
-                Rewritten::Kept => {}
-                other => return Ok(other),
+        for table in [Table::Records, Table::Expiry, Table::Heads] {
+            let (tree, pass) = (&self.trees[table as usize], &mut pass.trees[table as usize]);
+            loop {
+                // Nothing newer may be written out between deciding what is dead and its effect.
+                match self.compact_alone(tree, || rewrite_after(tree, pass))? {
+                    Rewritten::Kept => {}
+                    Rewritten::End => break,
+                    other => return Ok(other),
+                }
             }
         }
+        Ok(Rewritten::End)
     }
 }
 
-fn rewrite_after(tree: &Tree, pass: &mut Pass) -> lsm_tree::Result<Rewritten> {
+fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten> {
     let levels = tree.lsm.current_version();
     let last = levels.level_count().saturating_sub(1);
     // The copy passes through the first level alone.
@@ -127,17 +140,28 @@ fn keys_within<'a>(
     Ok(Some(keys))
 }
 
-/// Whether enough of a table is dead. It is not read where there are few such keys.
+/// Whether enough of a table is dead. It is not read if its index rules that out.
 fn is_worth_it(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
-    if dead.is_empty() || (dead.len() as u64) < table.metadata.item_count / MAX_BYTES_PER_DEAD {
+    // A table of tombstones may have been moved here unmerged. One tombstone ends every copy.
+    let n_tombstones = table.tombstone_count().saturating_sub(1);
+    let n_dead = dead.len() as u64 + n_tombstones;
+    if n_dead == 0 {
         return Ok(false);
+    }
+    if n_dead < table.metadata.item_count / MAX_BYTES_PER_DEAD {
+        // They are few, but may be large.
+        let blocks = data_blocks(table)?.into_iter().filter(|it| dead.contains(it.end_key()));
+        let dead_bytes: u64 = blocks.map(|block| u64::from(block.size())).sum();
+        if dead_bytes < table.metadata.file_size / MAX_BYTES_PER_DEAD {
+            return Ok(false);
+        }
     }
     let (mut n_bytes, mut n_dead_bytes) = (0, 0);
     for entry in table.iter() {
         let entry = entry?;
         let entry_bytes = (entry.key.user_key.len() + entry.value.len()) as u64;
         n_bytes += entry_bytes;
-        if dead.contains(&entry.key.user_key) {
+        if (n_tombstones > 0 && entry.is_tombstone()) || dead.contains(&entry.key.user_key) {
             n_dead_bytes += entry_bytes;
         }
     }

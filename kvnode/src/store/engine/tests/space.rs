@@ -6,6 +6,7 @@ use std::os::unix::fs::MetadataExt as _;
 
 use proptest::prelude::*;
 
+use super::super::frame::Position;
 use super::super::reserve::Reserve;
 use super::super::tables::Pass;
 use super::*;
@@ -79,6 +80,144 @@ fn deletions_that_come_at_any_step_of_a_pass_free_their_space() {
     }
 }
 
+/// Spread over the key space, as the keys of records are.
+fn hashed(number: u32) -> String {
+    format!("{:08x}", number.wrapping_mul(0x9e37_79b1))
+}
+
+fn put_sized(number: u32, n_bytes: usize) -> Change {
+    put(&hashed(number), &"v".repeat(n_bytes))
+}
+
+const EAGER: StoreConfig = StoreConfig { garbage_interval: Duration::from_millis(5), ..SMALL };
+
+fn no_failure() -> OnFailure {
+    Arc::new(|error| panic!("{error}"))
+}
+
+fn table_bytes(dir: &Path) -> u64 {
+    let files = table_files(dir).into_iter().filter_map(|path| fs::metadata(path).ok());
+    files.map(|file| file.len()).sum()
+}
+
+#[test]
+fn an_idle_store_frees_what_was_deleted_or_overwritten() {
+    let removals = |end| (0..end).map(|number| remove(&hashed(number))).collect::<Vec<_>>();
+    let shrunk = (0..30).map(|number| put_sized(number, 1)).collect();
+    // The number and size of the values, what is done to them, and the percentage that may stay.
+    for (n_keys, value_bytes, changes, percent) in [
+        (3, 100_000, removals(3), 0),
+        (5_000, 10, removals(5_000), 0),
+        (300, 1_000, removals(120), 65),
+        (30, 10_000, shrunk, 5),
+    ] {
+        for restarts in [false, true] {
+            let (dir, tables) = new_tables();
+            write_out(&tables, &Vec::from_iter((0..n_keys).map(|n| put_sized(n, value_bytes))));
+            while tables.compact(false).unwrap() {}
+            drop(tables);
+            let before = table_bytes(dir.path());
+            let start = |config| DiskEngine::open(dir.path(), config, &no_failure()).unwrap();
+            let mut engine = start(if restarts { SMALL } else { EAGER });
+            engine.commit(&changes, false).unwrap();
+            let expected = all(&engine);
+            if restarts {
+                drop(engine);
+                engine = start(EAGER);
+            }
+            let is_freed = comes_true(|| table_bytes(dir.path()) <= before * percent / 100);
+            assert!(is_freed, "{n_keys} keys: {} of {before}", table_bytes(dir.path()));
+            assert_eq!(all(&engine), expected);
+        }
+    }
+}
+
+#[test]
+fn an_idle_follower_frees_tables_and_the_journals_that_nobody_needs() {
+    let dir = tempfile::tempdir().unwrap();
+    let (engine, _) = DiskEngine::open_copied(dir.path(), EAGER, &no_failure()).unwrap();
+    let at = |index| Position { index, term: 1 };
+    engine.apply(&Vec::from_iter((0..50).map(|n| put_sized(n, 5_000))), at(1)).unwrap();
+    engine.flush(at(1)).unwrap();
+    engine.apply(&Vec::from_iter((0..50).map(|n| remove(&hashed(n)))), at(2)).unwrap();
+    assert!(comes_true(|| table_bytes(dir.path()) == 0));
+    assert_eq!(engine.in_tables().unwrap(), at(2));
+    assert_eq!(numbers(dir.path()).unwrap(), [0, 1, 2]);
+    engine.keep_journals(1);
+    assert!(comes_true(|| numbers(dir.path()).unwrap() == [1, 2]));
+}
+
+#[test]
+fn the_estimate_weighs_entries_by_their_size() {
+    let (_dir, tables) = new_tables();
+    let size = |number| if number < 4 { 50_000 } else { 90 };
+    write_out(&tables, &Vec::from_iter((0..2_000).map(|number| put_sized(number, size(number)))));
+    let percent = || {
+        let garbage = tables.garbage(|_, _| false).unwrap();
+        garbage.dead_bytes * 100 / garbage.total_bytes
+    };
+    assert_eq!(percent(), 0);
+    write_out(&tables, &Vec::from_iter((0..4).map(|number| remove(&hashed(number)))));
+    assert!((43..=55).contains(&percent()), "{}", percent());
+    assert!(!tables.collect(&mut Pass::default(), u64::MAX).unwrap());
+    assert_eq!(percent(), 0, "nothing is left to start another collection");
+}
+
+#[test]
+fn a_large_store_is_collected_in_steps_that_end() {
+    const N_KEYS: u32 = 8_000;
+    // Only the first 40 values are large; they take half of the space.
+    for (n_deleted, percent) in [(40, 60), (N_KEYS, 10)] {
+        let (_dir, tables) = new_tables();
+        let size = |number| if number < 40 { 30_000 } else { 130 };
+        for first in 0..40 {
+            let numbers = (first..N_KEYS).step_by(40);
+            write_out(&tables, &Vec::from_iter(numbers.map(|n| put_sized(n, size(n)))));
+            while tables.compact(false).unwrap() {}
+        }
+        let (before, mut pass) = (tables.n_bytes(), Pass::default());
+        write_out(&tables, &Vec::from_iter((0..n_deleted).map(|number| remove(&hashed(number)))));
+        let n_steps = (0..5_000).position(|_| !tables.collect(&mut pass, 0).unwrap());
+        assert!(n_steps.is_some_and(|n_steps| n_steps > 1), "{n_steps:?}");
+        assert!(tables.n_bytes() <= before * percent / 100, "{} of {before}", tables.n_bytes());
+        assert_eq!(all_of(&tables).count(), (N_KEYS - n_deleted) as usize);
+        assert!(!tables.collect(&mut pass, 0).unwrap(), "nothing is rewritten twice");
+    }
+}
+
+#[test]
+fn writes_and_restarts_between_the_steps_of_a_collection_lose_nothing() {
+    const N_KEYS: u32 = 2_000;
+    let ((dir, mut tables), mut pass) = (new_tables(), Pass::default());
+    let mut model = BTreeMap::new();
+    for round in 0..90_u32 {
+        // The store grows to several levels, then loses most keys, then grows again.
+        let deleted_of_8 = if (40..60).contains(&round) { 7 } else { 1 };
+        let mut changes = Vec::new();
+        for number in round * 250..(round + 1) * 250 {
+            let key = hashed(number * 7 % N_KEYS);
+            if (number + round) % 8 < deleted_of_8 {
+                changes.push(remove(&key));
+                model.remove(key.as_bytes());
+            } else {
+                let value = format!("{number:0900}");
+                changes.push(put(&key, &value));
+                model.insert(Bytes::from(key), Bytes::from(value));
+            }
+        }
+        write_out(&tables, &changes);
+        while tables.compact(false).unwrap() {}
+        if round >= 40 {
+            (0..round % 25).all(|_| tables.collect(&mut pass, 0).unwrap());
+        }
+        if round % 7 == 6 {
+            drop(tables);
+            (tables, pass) = (Tables::open(dir.path(), SMALL).unwrap(), Pass::default());
+            assert!(all_of(&tables).eq(model.clone()), "after round {round}");
+        }
+    }
+}
+
 /// Each step writes out a memtable with these keys, put or removed; and may reclaim space then.
 type Step = (Vec<(u8, bool)>, bool);
 
@@ -97,7 +236,11 @@ fn check_reclaiming(steps: &[Step]) {
         }
         write_out(&tables, &changes);
         if *reclaims {
-            while tables.reclaim(&mut pass).unwrap() {}
+            match number % 3 {
+                0 => while tables.reclaim(&mut pass).unwrap() {},
+                1 => while tables.collect(&mut pass, 0).unwrap() {},
+                _ => while tables.collect(&mut pass, u64::MAX).unwrap() {},
+            }
             let n_live: usize = model.values().map(Bytes::len).sum();
             assert!(tables.n_bytes() < 2 * n_live as u64 + 30_000, "{}", tables.n_bytes());
         } else {
