@@ -192,6 +192,7 @@ pub(crate) async fn supervise(
 ) -> Result<(), RunError> {
     let drain_wait = parts.config.drain_wait;
     upkeep::start(&opened.store, &opened.clock, &parts.requests, &parts.clients, &drain);
+    tokio::spawn(upkeep::sample(opened.copy.clone(), parts.requests.clone(), drain.token()));
     let mut control = tokio::spawn(control::run(opened, parts, drain.token()));
     let outcome = tokio::select! {
         stopped = stop => stopped.map_err(RunError::Start),

@@ -21,7 +21,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::{ClusterId, Server};
-use node_api::router_protocol::{Refusal, Stored, next_reply, parse_in, parse_range, parse_watch};
+use node_api::router_protocol::{Refusal, next_reply, parse_in, parse_range, parse_watch};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup};
@@ -42,6 +42,7 @@ use crate::store::{BatchNo, HybridClock, Lease, Patience, RecordKey, Writer};
 use doubt::InDoubt;
 use keys::collect_keys;
 use script::ScriptRunner;
+use segments::Stats;
 use transaction::{Capture, Transaction};
 
 /// Memory for so many keys is kept from command to command.
@@ -155,7 +156,7 @@ pub(crate) struct Executor {
     captures: Vec<Capture>,
     in_doubt: InDoubt,
     view: watch::Sender<PublishedView>,
-    stored: Stored,
+    stats: Stats,
     metrics: Arc<Metrics>,
     scripts: ScriptRunner,
     /// Those of clients that are connected to this node itself.
@@ -177,8 +178,8 @@ impl Executor {
         metrics: Arc<Metrics>,
     ) -> Self {
         let segments = Segments::waiting("the server is starting");
-        let stored = Stored::default();
-        let view = segments.view(&identity.server, 1, &stored);
+        let stats = Stats::default();
+        let view = segments.view(&identity.server, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
         Self {
             writer,
@@ -190,7 +191,7 @@ impl Executor {
             captures: Vec::new(),
             in_doubt: InDoubt::default(),
             view,
-            stored,
+            stats,
             metrics,
             scripts: ScriptRunner::default(),
             script_texts: ScriptTexts::default(),
@@ -304,6 +305,7 @@ impl Executor {
         self.check_keys(session, spec, keys)?;
         let (now_ms, limits) = (self.now_ms(), self.limits);
         let (mut space, scripts) = self.transaction_with_scripts(now_ms);
+        space.counts_hits = spec.kind == Kind::Read;
         let outcome = if spec.is_script() {
             scripts.run(command, spec, hash, keys, &mut space, limits)
         } else {
@@ -326,8 +328,8 @@ impl Executor {
 
     /// The same, and what runs scripts on it.
     fn transaction_with_scripts(&mut self, now_ms: u64) -> (Transaction<'_>, &mut ScriptRunner) {
-        let Self { writer, clock, captures, in_doubt, scripts, .. } = self;
-        (Transaction::new(writer, clock, captures, in_doubt, now_ms), scripts)
+        let Self { writer, clock, captures, in_doubt, scripts, stats, .. } = self;
+        (Transaction::new(writer, clock, captures, in_doubt, &mut stats.lookups, now_ms), scripts)
     }
 
     /// Everything that may keep a command from running, before anything of it is applied.

@@ -6,13 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_api::Count;
-use node_api::router_protocol::Stored;
+use node_api::router_protocol::{Replication, Stored};
 use resp::redis::DATABASES;
 use ring::RangeSet;
 use shell::drain::{Drain, DrainToken};
 use tokio::sync::oneshot;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
+use crate::admin::CopyApi;
 use crate::executor::{ControlRequest, ControlSender};
 use crate::metrics::Metrics;
 use crate::store::{Due, HybridClock, Store, StoreError, Sweeper};
@@ -33,6 +35,10 @@ const COUNTED_RECORDS: u64 = 16_384;
 const COUNT_PAUSE: Duration = Duration::from_secs(30);
 /// How many times longer than a count the pause after it is.
 const COUNT_PAUSE_FACTOR: u32 = 100;
+/// How many times longer than a piece of pruning, which blocks commits, the pause after it is.
+const PRUNE_PAUSE_FACTOR: u32 = 30;
+/// Between two samples for INFO. Each one that differs has every router rebuild its table.
+const SAMPLE_PAUSE: Duration = Duration::from_secs(5);
 
 /// Begins with all of it, which ends when it is time to drain.
 pub(crate) fn start(
@@ -47,6 +53,29 @@ pub(crate) fn start(
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
+}
+
+/// Refreshes the figures behind INFO and WAIT: periodically, and at once when followers change.
+pub(crate) async fn sample(copy: Option<CopyApi>, requests: ControlSender, drain: DrainToken) {
+    let mut watched = copy.as_ref().map(|copy| (copy.state.subscribe(), copy.roster.subscribe()));
+    let mut replication = Replication::default();
+    loop {
+        replication = copy.as_ref().map_or(replication, |copy| copy.replication(replication));
+        let _ = requests.send(ControlRequest::Sample(replication));
+        let changed = async {
+            match &mut watched {
+                Some((state, roster)) => tokio::select! {
+                    _ = state.changed() => {}
+                    _ = roster.changed() => {}
+                },
+                None => std::future::pending().await,
+            }
+        };
+        tokio::select! {
+            _ = timeout(SAMPLE_PAUSE, changed) => {}
+            () = drain.signaled() => return,
+        }
+    }
 }
 
 /// Whether there is time for more after the pause.
@@ -116,20 +145,45 @@ async fn count(
     metrics: Arc<Metrics>,
     drain: DrainToken,
 ) {
+    let mut pruning = None;
     loop {
         let started = Instant::now();
         let (counted, now_ms, token) = (store.clone(), clock.expiry_now(), drain.clone());
         let count = shell::blocking::run(move || count_in_pieces(&counted, now_ms, &token)).await;
+        let pause = COUNT_PAUSE.max(started.elapsed() * COUNT_PAUSE_FACTOR);
         match count {
             Ok(Ok(Some((count, stored)))) => {
                 metrics.set_stored(count.keys, count.bytes);
+                let n_expiring = stored.databases.values().map(|(_, expiring)| expiring).sum();
                 let _ = requests.send(ControlRequest::Stored(stored));
+                if pruning.as_ref().is_none_or(JoinHandle::is_finished) {
+                    pruning = Some(tokio::spawn(prune(store.clone(), n_expiring, drain.clone())));
+                }
             }
             Ok(Ok(None)) | Err(_) => return,
             Ok(Err(error)) => report(error, "cannot count keys"),
         }
-        let pause = COUNT_PAUSE.max(started.elapsed() * COUNT_PAUSE_FACTOR);
         if !goes_on(&drain, pause).await {
+            return;
+        }
+    }
+}
+
+/// Drops the index entries of deleted and overwritten records if they are the majority. With long
+/// TTLs they would otherwise take space for as long.
+async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
+    let sweeper = Sweeper::new(store);
+    let check = shell::blocking::run(move || (sweeper.is_mostly_stale(n_expiring), sweeper));
+    let Ok((true, mut sweeper)) = check.await else { return };
+    loop {
+        let started = Instant::now();
+        let piece = shell::blocking::run(move || (sweeper.prune(SWEEP_RECORDS), sweeper));
+        sweeper = match piece.await {
+            Ok((Ok(true), sweeper)) => sweeper,
+            Ok((Ok(false), _)) | Err(_) => return,
+            Ok((Err(error), _)) => return report(error, "cannot prune the index of expiries"),
+        };
+        if !goes_on(&drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
             return;
         }
     }

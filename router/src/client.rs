@@ -352,7 +352,10 @@ impl Core {
             Sink::Stream(stream) => {
                 while !self.output.is_empty() {
                     match self.output.poll_write(stream, cx)? {
-                        Poll::Ready(n) => self.output.advance(n),
+                        Poll::Ready(n) => {
+                            self.thread.counters.output_bytes.add(n);
+                            self.output.advance(n);
+                        }
                         Poll::Pending => break,
                     }
                 }

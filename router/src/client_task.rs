@@ -169,7 +169,10 @@ impl Core {
         let Sink::Stream(stream) = &mut self.sink else { return Poll::Pending };
         if is_held_up {
             let read = std::pin::pin!(stream.read_buf(self.ahead.room()));
-            return read.poll(cx).map_ok(|n| self.ending |= n == 0);
+            return read.poll(cx).map_ok(|n| {
+                self.thread.counters.input_bytes.add(n);
+                self.ending |= n == 0;
+            });
         }
         let missing = self.decoder.missing(&self.input).min(LONG_READ_BYTES);
         let wanted = missing.max(*room);
@@ -184,6 +187,7 @@ impl Core {
                 Poll::Ready(Ok(()))
             }
             Poll::Ready(Ok(n)) => {
+                self.thread.counters.input_bytes.add(n);
                 if self.input.len() == self.input.capacity() || before + n >= wanted {
                     *room = (*room * 2).min(READ_BYTES.1);
                 }

@@ -14,6 +14,7 @@ use prometheus_client::registry::{Registry, Unit};
 use resp::redis::SlowLog;
 use serde::{Deserialize, Serialize};
 use shell::budget::Budget;
+use shell::rng::{OsRng, Rng as _};
 
 use crate::table::Table;
 
@@ -30,7 +31,12 @@ pub(crate) struct Tally(AtomicU64);
 impl Tally {
     /// It happened once more.
     pub(crate) fn add_one(&self) {
-        self.0.store(self.0.load(Relaxed) + 1, Relaxed);
+        self.add(1);
+    }
+
+    /// Adds a number of events or bytes.
+    pub(crate) fn add(&self, count: usize) {
+        self.0.store(self.0.load(Relaxed) + count as u64, Relaxed);
     }
 }
 
@@ -44,6 +50,10 @@ pub(crate) struct Counters {
     pub(crate) clients_refused: Tally,
     /// Clients that were disconnected because of the answers that they do not read.
     pub(crate) clients_disconnected: Tally,
+    /// Bytes read from RESP clients.
+    pub(crate) input_bytes: Tally,
+    /// Bytes written to RESP clients.
+    pub(crate) output_bytes: Tally,
     frozen: Tally,
     moved: Tally,
     loading: Tally,
@@ -90,6 +100,8 @@ pub struct WritePause {
 /// What is counted and measured of the whole router.
 #[derive(Debug)]
 pub(crate) struct Metrics {
+    /// Differs after each restart.
+    pub(crate) run_id: u128,
     /// By data thread.
     pub(crate) threads: Vec<Arc<Counters>>,
     /// RESP clients at present.
@@ -107,6 +119,7 @@ impl Metrics {
     /// Nothing counted yet; clients share this memory.
     pub(crate) fn new(threads: usize, clients_memory: Arc<Budget>) -> anyhow::Result<Self> {
         Ok(Self {
+            run_id: OsRng.next_u128(),
             threads: (0..threads).map(|_| Arc::default()).collect(),
             clients: AtomicU64::new(0),
             clients_memory,

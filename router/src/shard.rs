@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-use resp::redis::Facts;
+use resp::redis::{Facts, Sampler};
 use ring::{Point, RingRange};
 use tokio::sync::Notify;
 
@@ -36,6 +36,7 @@ pub(crate) struct Shard {
     retired: RefCell<Vec<Rc<Upstream>>>,
     clients: RefCell<BTreeMap<u64, Rc<Client>>>,
     client_gone: Notify,
+    sampler: RefCell<Sampler>,
 }
 
 impl Shard {
@@ -48,6 +49,7 @@ impl Shard {
             retired: RefCell::default(),
             clients: RefCell::default(),
             client_gone: Notify::new(),
+            sampler: RefCell::default(),
         })
     }
 
@@ -125,13 +127,16 @@ impl Shard {
         self.upstreams.borrow().clone()
     }
 
-    /// Lets every connection to a server look after its waiting commands.
+    /// Lets every connection to a server look after its waiting commands, and samples for INFO.
     pub(crate) fn tick(&self) {
         self.retired.borrow_mut().retain(|upstream| !upstream.is_finished());
         let mut upstreams = self.upstreams();
         upstreams.extend(self.retired.borrow().iter().cloned());
         let now = self.thread.now();
         upstreams.iter().for_each(|upstream| upstream.watch_over(now));
+        let Thread { metrics, clock, .. } = &*self.thread;
+        let (commands, bytes) = (metrics.sum(|of| &of.commands), self.table.borrow().stored.bytes);
+        self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
     /// A client to wake when the table changes, and to end with the router.
@@ -172,13 +177,18 @@ impl Shard {
     pub(crate) fn facts(&self) -> Facts {
         let table = self.table.borrow();
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();
-        let server = vec![("ringkv_role", "router".to_owned())];
+        let Thread { config, metrics, clock, .. } = &*self.thread;
+        let run_id = format!("{:040x}", metrics.run_id);
+        let server = vec![("run_id", run_id), ("ringkv_role", "router".to_owned())];
+        let stats = vec![
+            ("total_net_input_bytes", metrics.sum(|of| &of.input_bytes).to_string()),
+            ("total_net_output_bytes", metrics.sum(|of| &of.output_bytes).to_string()),
+        ];
         let cluster = vec![
             ("ringkv_servers", table.nodes.len().to_string()),
             ("ringkv_servers_connected", connected.to_string()),
             ("ringkv_ring_epoch", table.ring_epoch.to_string()),
         ];
-        let Thread { config, metrics, clock, .. } = &*self.thread;
         Facts {
             unix_micros: clock.unix_ms().saturating_mul(1_000),
             process_id: std::process::id(),
@@ -191,7 +201,16 @@ impl Shard {
             max_value_bytes: config.value_bytes_max as u64,
             keyspace: table.stored.databases.clone(),
             stored_bytes: table.stored.bytes,
-            own: vec![("server", server), ("cluster", cluster)],
+            rejected_connections: metrics.sum(|of| &of.clients_refused),
+            evicted_clients: metrics.sum(|of| &of.clients_disconnected),
+            keyspace_hits: table.lookups.hits,
+            keyspace_misses: table.lookups.misses,
+            expired_keys: table.lookups.expired,
+            followers: table.replication.followers,
+            quorum_followers: table.replication.quorum_followers,
+            sampler: *self.sampler.borrow(),
+            process_usage: Some(node_api::process_usage),
+            own: vec![("server", server), ("stats", stats), ("cluster", cluster)],
             ..Facts::default()
         }
     }

@@ -8,7 +8,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use handoff::{Epoch, Incarnation};
-use node_api::router_protocol::Stored;
+use node_api::router_protocol::{Lookups, Replication, Stored};
 use node_api::{Membership, NodeView};
 use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
 
@@ -66,6 +66,10 @@ pub(crate) struct Table {
     pub(crate) one_database: bool,
     /// What the servers have stored.
     pub(crate) stored: Stored,
+    /// The sum over all servers.
+    pub(crate) lookups: Lookups,
+    /// What holds for every key.
+    pub(crate) replication: Replication,
 }
 
 impl Table {
@@ -105,9 +109,12 @@ impl Table {
         let claimed = claims.iter().map(|(range, (epoch, Reverse(node), frozen))| {
             (range, Owner::Claimed { node: *node, epoch: *epoch, frozen: *frozen })
         });
-        let mut stored = Stored::default();
+        let (mut stored, mut lookups) = (Stored::default(), Lookups::default());
         views.values().for_each(|view| stored += &view.stored);
+        views.values().for_each(|view| lookups += view.lookups);
         let unclaimed = claims.ranges().complement();
+        let owning = views.values().filter(|view| !view.ranges.is_empty());
+        let replication = owning.map(|view| view.replication).reduce(Replication::weakest);
         let mut owners: Vec<_> =
             claimed.chain(expected_owners(document, &unclaimed, &nodes)).collect();
         owners.sort_unstable_by_key(|(range, _)| range.start());
@@ -119,6 +126,8 @@ impl Table {
             owners: owners.into_iter().collect(),
             one_database: views.values().any(|view| !view.takes_databases),
             stored,
+            lookups,
+            replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
         }
     }
 

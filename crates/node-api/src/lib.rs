@@ -11,6 +11,7 @@ pub mod router_protocol;
 mod secret;
 mod server;
 mod types;
+mod usage;
 
 pub use client::{ClientError, NodeClient};
 pub use host_watch::HostWatch;
@@ -21,3 +22,4 @@ pub use router_protocol::{Claim, NodeView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
 pub use server::serve;
 pub use types::*;
+pub use usage::process_usage;

@@ -320,6 +320,51 @@ pub struct NodeView {
     /// What it has stored.
     #[serde(default)]
     pub stored: Stored,
+    /// The results of its key lookups, up to a few seconds old.
+    #[serde(default)]
+    pub lookups: Lookups,
+    /// Its followers.
+    #[serde(default)]
+    pub replication: Replication,
+}
+
+/// The results of key lookups since a server started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Lookups {
+    /// Keys that read commands have found.
+    pub hits: u64,
+    /// Keys that read commands have not found.
+    pub misses: u64,
+    /// Keys that were found expired, and removed.
+    pub expired: u64,
+}
+
+impl AddAssign for Lookups {
+    fn add_assign(&mut self, other: Self) {
+        self.hits = self.hits.saturating_add(other.hits);
+        self.misses = self.misses.saturating_add(other.misses);
+        self.expired = self.expired.saturating_add(other.expired);
+    }
+}
+
+/// The followers of a shard's leader. A shard with one replica has none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Replication {
+    /// Followers that keep up with the leader.
+    pub followers: u8,
+    /// Followers that are certain to have every acknowledged write.
+    pub quorum_followers: u8,
+}
+
+impl Replication {
+    /// What holds for both shards.
+    #[must_use]
+    pub fn weakest(self, other: Self) -> Self {
+        Self {
+            followers: self.followers.min(other.followers),
+            quorum_followers: self.quorum_followers.min(other.quorum_followers),
+        }
+    }
 }
 
 /// What is stored, by the last count.

@@ -1,8 +1,10 @@
 //! Pure. The commands that ringkv knows: how many arguments each takes, where its keys are, and
 //! what kind it is. Nodes and routers decide from this one table.
 
+mod missing;
 mod table;
 
+pub use missing::missing_feature;
 pub use table::{COMMANDS, Id};
 
 use crate::Command;
@@ -177,8 +179,8 @@ pub fn arity_error(name: &str) -> String {
     format!("ERR wrong number of arguments for '{name}' command")
 }
 
-/// The error for a command that is not in the table: as Redis words it, and what there is instead.
-/// What was sent is shortened, and made printable, so that it fits into one error line.
+/// The error for a command that is not in the table: Redis' text, followed by the missing feature
+/// if Redis has the command. What was sent is shortened so that it fits into one error line.
 pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a [u8]>) -> String {
     const SHOWN: usize = 128;
     let mut beginning = String::new();
@@ -186,13 +188,10 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
         let Some(room) = SHOWN.checked_sub(beginning.len()).filter(|room| *room > 0) else { break };
         beginning.push_str(&format!("'{}' ", printable(arg, room)));
     }
-    let name = printable(name, SHOWN);
-    format!("ERR unknown command '{name}', with args beginning with: {beginning}{SCOPE}")
+    let hint = missing_feature(name).map(|feature| format!("(ringkv does not support {feature})"));
+    let (name, hint) = (printable(name, SHOWN), hint.unwrap_or_default());
+    format!("ERR unknown command '{name}', with args beginning with: {beginning}{hint}")
 }
-
-/// Most unknown commands are of Redis, for something that is not here.
-const SCOPE: &str = "(ringkv has strings and hashes: no lists, sets or pub/sub; COMMAND LIST names \
-                     its commands)";
 
 /// The error for an unknown subcommand of a container such as `CLIENT`.
 pub fn unknown_subcommand_error(container: &str, subcommand: &[u8]) -> String {
@@ -201,9 +200,10 @@ pub fn unknown_subcommand_error(container: &str, subcommand: &[u8]) -> String {
     format!("ERR unknown subcommand '{subcommand}'. Try {container} HELP.")
 }
 
+/// Redis prints client input as a C string, and replaces only line breaks in it.
 fn printable(bytes: &[u8], limit: usize) -> String {
-    let shown = bytes.get(..limit).unwrap_or(bytes);
-    String::from_utf8_lossy(shown).chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
+    let shown: Vec<u8> = bytes.iter().copied().take(limit).take_while(|byte| *byte != 0).collect();
+    String::from_utf8_lossy(&shown).replace(['\r', '\n'], " ")
 }
 
 #[cfg(test)]

@@ -5,7 +5,9 @@
 mod arguments;
 mod connection;
 mod cursor;
+mod facts;
 mod glob;
+mod info;
 mod reply;
 mod scan;
 mod script_texts;
@@ -24,11 +26,12 @@ pub use connection::{
     DATABASES, NO_PASSWORD, PasswordCheck, Session, limits_before_password, parse_database,
 };
 pub use cursor::{cursor_at, parse_cursor};
+pub use facts::{Facts, Lines, ProcessUsage, Sampler};
 pub use glob::Glob;
 pub use reply::Reply;
 pub use scan::{ScanOptions, parse_count};
 pub use script_texts::{ScriptTexts, script_name};
-pub use server::{Facts, Lines, answer_about_server};
+pub use server::answer_about_server;
 pub use slow_log::{MAX_SLOW_COMMANDS, SLOW, SlowCommand, SlowLog};
 pub use transaction::{Transaction, Watched, may_be_queued};
 pub use unlisted::Unlisted;

@@ -8,7 +8,8 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use node_api::{CopyState, Peers, Roster, Secret};
+use node_api::router_protocol::Replication;
+use node_api::{CopyState, Peers, Roster, Secret, Standing};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
@@ -54,6 +55,25 @@ impl CopyApi {
                 });
             }
         }
+    }
+
+    /// The followers of this replica while it leads, given the previous result.
+    pub(crate) fn replication(&self, previous: Replication) -> Replication {
+        // The roster shrinks before the voters do, so routers hear of a smaller quorum early.
+        if self.roster.borrow().wanted.len() < 2 {
+            return Replication::default();
+        }
+        let state = self.state.borrow();
+        let has_quorum_follower = match state.voters.len() {
+            // During a membership change, commits need the previous quorum too.
+            0 => previous.quorum_followers > 0,
+            n_voters => n_voters > 1,
+        };
+        if !has_quorum_follower {
+            return Replication::default();
+        }
+        let complete = state.followers.values().filter(|it| **it == Standing::Complete).count();
+        Replication { followers: u8::try_from(complete).unwrap_or(u8::MAX), quorum_followers: 1 }
     }
 
     /// Goes by this roster, unless it was late.
@@ -146,6 +166,19 @@ async fn exchange(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_is_promised_only_while_commits_need_one() {
+        let (api, mut replication) = (CopyApi::new(Roster::default()), Replication::default());
+        // From one replica to three, through a replacement, and back.
+        let steps = [(1, 1, 0), (3, 1, 0), (3, 0, 0), (3, 3, 1), (3, 0, 1), (3, 3, 1), (1, 3, 0)];
+        for (n_wanted, n_voters, promised) in steps {
+            api.roster.send_modify(|roster| roster.wanted = vec![String::new(); n_wanted]);
+            api.state.send_modify(|state| state.voters = (0..n_voters).collect());
+            replication = api.replication(replication);
+            assert_eq!(replication.quorum_followers, promised, "{n_wanted} {n_voters}");
+        }
+    }
 
     #[test]
     fn a_roster_that_is_late_or_too_long_changes_nothing() {

@@ -1,8 +1,10 @@
 //! Shell. Does on the data thread what the control thread asks for.
 
 use node_api::NodeView;
+use shell::clock::since_boot;
 
 use super::check::check_point;
+use super::segments::Stats;
 use super::transaction::Capture;
 use super::{ControlRequest, Executor, OpenedCapture, PublishedView, Segments};
 use crate::command::Keyspace as _;
@@ -29,7 +31,13 @@ impl Executor {
                 return true;
             }
             ControlRequest::Stored(stored) => {
-                self.stored = stored;
+                self.stats.stored = stored;
+                self.tell_view();
+            }
+            ControlRequest::Sample(replication) => {
+                let Stats { sampler, stored, .. } = &mut self.stats;
+                sampler.record(since_boot(), self.metrics.total_commands(), stored.bytes);
+                self.stats.replication = replication;
                 self.tell_view();
             }
             ControlRequest::Expire { keys, removed } => {
@@ -53,7 +61,7 @@ impl Executor {
     fn tell_view(&mut self) {
         let server = &self.identity.server;
         self.view.send_if_modified(|known| {
-            let view = self.segments.view(server, known.number, &self.stored);
+            let view = self.segments.view(server, known.number, &self.stats);
             let has_changed = PublishedView::new(&view) != *known;
             if has_changed {
                 *known = PublishedView::new(&NodeView { view: known.number + 1, ..view });

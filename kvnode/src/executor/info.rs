@@ -3,6 +3,7 @@
 use handoff::Server;
 use resp::redis::Facts;
 
+use super::segments::Stats;
 use super::{Admission, Executor};
 
 impl Executor {
@@ -15,10 +16,21 @@ impl Executor {
             ("ringkv_ring_share", format!("{:.6}", ranges.ranges().share())),
         ];
         facts.unix_micros = self.clock.expiry_now().saturating_mul(1_000);
-        facts.keyspace = self.stored.databases.clone();
-        facts.stored_bytes = self.stored.bytes;
+        let Stats { stored, lookups, replication, sampler } = &self.stats;
+        facts.keyspace = stored.databases.clone();
+        facts.stored_bytes = stored.bytes;
+        facts.keyspace_hits = lookups.hits;
+        facts.keyspace_misses = lookups.misses;
+        facts.expired_keys = lookups.expired;
+        facts.followers = replication.followers;
+        facts.quorum_followers = replication.quorum_followers;
+        facts.sampler = *sampler;
+        facts.rejected_connections = self.metrics.refused_connections.get();
+        facts.evicted_clients = self.metrics.disconnected.get();
+        facts.process_usage = Some(node_api::process_usage);
         facts.is_loading = self.segments.admission != Admission::Admitted;
-        facts.own = vec![("server", server), ("cluster", cluster)];
+        let stats = vec![("total_error_replies", self.metrics.errors.get().to_string())];
+        facts.own = vec![("server", server), ("stats", stats), ("cluster", cluster)];
         facts
     }
 }

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use handoff::{HandoffId, Version};
-use node_api::router_protocol::Stored;
+use node_api::router_protocol::{Replication, Stored};
 use node_api::{TagAnswer, TagRequest};
 use ring::RangeSet;
 use tokio::sync::{mpsc, oneshot};
@@ -53,6 +53,8 @@ pub(crate) enum ControlRequest {
     },
     /// What is stored, by the last count.
     Stored(Stored),
+    /// Take a sample for INFO, and publish the current figures to routers.
+    Sample(Replication),
     /// Remove these records where they are expired still, and served here.
     Expire {
         keys: Vec<RecordKey>,

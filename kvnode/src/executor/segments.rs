@@ -2,8 +2,9 @@
 
 use bytes::Bytes;
 use handoff::{Epoch, Server};
-use node_api::router_protocol::Stored;
+use node_api::router_protocol::{Lookups, Replication, Stored};
 use node_api::{Claim, Given, NodeView};
+use resp::redis::Sampler;
 use ring::{HashTags, Point, RangeMap, RingRange};
 
 /// Whether the node may serve at all.
@@ -57,10 +58,12 @@ impl Segments {
     }
 
     /// What routers are told of it.
-    pub(crate) fn view(&self, server: &Server, view: u64, stored: &Stored) -> NodeView {
+    pub(crate) fn view(&self, server: &Server, view: u64, stats: &Stats) -> NodeView {
         NodeView {
             takes_databases: true,
-            stored: stored.clone(),
+            stored: stats.stored.clone(),
+            lookups: stats.lookups,
+            replication: stats.replication,
             server: server.clone(),
             view,
             ring_epoch: self.ring_epoch,
@@ -68,6 +71,15 @@ impl Segments {
             ranges: self.ranges.clone(),
         }
     }
+}
+
+/// The figures behind INFO and WAIT.
+#[derive(Debug, Default)]
+pub(crate) struct Stats {
+    pub(super) stored: Stored,
+    pub(super) lookups: Lookups,
+    pub(super) replication: Replication,
+    pub(super) sampler: Sampler,
 }
 
 /// What the node claims, as its routers see it.

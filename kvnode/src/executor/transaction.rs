@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use handoff::{HandoffId, Version};
+use node_api::router_protocol::Lookups;
 use planted::Bug;
 use ring::RangeSet;
 
@@ -27,6 +28,9 @@ pub(super) struct Transaction<'a> {
     clock: &'a HybridClock,
     captures: &'a [Capture],
     in_doubt: &'a mut InDoubt,
+    lookups: &'a mut Lookups,
+    /// Whether lookups count as keyspace hits and misses; as in Redis, those of writes do not.
+    pub(super) counts_hits: bool,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command gives a time to live, which counts from now.
@@ -39,9 +43,21 @@ impl<'a> Transaction<'a> {
         clock: &'a HybridClock,
         captures: &'a [Capture],
         in_doubt: &'a mut InDoubt,
+        lookups: &'a mut Lookups,
         now_ms: u64,
     ) -> Self {
-        Self { writer, clock, captures, in_doubt, now_ms, depends_on: 0, gives_life: false }
+        let (counts_hits, depends_on, gives_life) = (false, 0, false);
+        Self {
+            writer,
+            clock,
+            captures,
+            in_doubt,
+            lookups,
+            counts_hits,
+            now_ms,
+            depends_on,
+            gives_life,
+        }
     }
 
     /// The newest batch on which an answer depends, by what it read and wrote.
@@ -103,12 +119,16 @@ impl Keyspace for Transaction<'_> {
         let (record, batch) = self.writer.get(key)?;
         self.depends_on = self.depends_on.max(batch);
         let Some(Record { version, expiry_ms, kind, value: Some(value) }) = record else {
+            self.lookups.misses += u64::from(self.counts_hits);
             return Ok(None);
         };
         if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms) {
+            self.lookups.misses += u64::from(self.counts_hits);
+            self.lookups.expired += 1;
             self.remove(key);
             return Ok(None);
         }
+        self.lookups.hits += u64::from(self.counts_hits);
         Ok(Some(Entry { kind, value, expiry_ms, version }))
     }
 

@@ -43,6 +43,8 @@ fn view(index: usize, claims: &[Claimed]) -> (String, NodeView) {
             ranges,
             takes_databases: true,
             stored: Stored::default(),
+            lookups: Lookups::default(),
+            replication: Replication::default(),
         },
     )
 }
@@ -89,6 +91,22 @@ fn there_are_databases_unless_a_server_is_known_that_has_none() {
         (BTreeMap::from([view(0, &[]), (name, older)]), true),
     ] {
         assert_eq!(Table::build(&membership(), &views).one_database, one_database);
+    }
+}
+
+#[test]
+fn replication_is_that_of_the_weakest_owner() {
+    let three = Replication { followers: 2, quorum_followers: 1 };
+    let replicated =
+        |(name, view): (String, NodeView)| (name, NodeView { replication: three, ..view });
+    let (low, high) = ([(0, 99, 1, false)], [(100, u128::MAX, 1, false)]);
+    for (others, expected) in [
+        (vec![replicated(view(1, &high)), view(2, &[])], three),
+        (vec![view(1, &high)], Replication::default()),
+        (vec![], Replication::default()),
+    ] {
+        let views = others.into_iter().chain([replicated(view(0, &low))]).collect();
+        assert_eq!(Table::build(&membership(), &views).replication, expected);
     }
 }
 

@@ -9,7 +9,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use handoff::{Incarnation, Server};
-use node_api::router_protocol::{self, BYE, Hello, LEAVING, Refusal, Stored, Welcome};
+use node_api::router_protocol::{
+    self, BYE, Hello, LEAVING, Lookups, Refusal, Replication, Stored, Welcome,
+};
 use node_api::{Claim, NodeView};
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
@@ -279,6 +281,8 @@ impl Connection<'_> {
             ranges,
             takes_databases: true,
             stored: Stored::default(),
+            lookups: Lookups::default(),
+            replication: Replication::default(),
         };
         Reply::text(serde_json::to_string(&view).expect("JSON"))
     }

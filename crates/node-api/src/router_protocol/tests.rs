@@ -107,12 +107,16 @@ fn a_view_has_one_form() {
         ranges,
         takes_databases: true,
         stored: Stored::default(),
+        lookups: Lookups::default(),
+        replication: Replication::default(),
     };
     let form = json!({
         "server": { "name": "kv-1", "incarnation": format!("{:032x}", 2) },
         "view": 7, "ring_epoch": 4, "admitted": true,
         "arcs": [{ "start": LOW, "last": HIGH, "value": { "epoch": 3, "frozen": true } }],
         "takes_databases": true, "stored": { "databases": {}, "bytes": 0 },
+        "lookups": { "hits": 0, "misses": 0, "expired": 0 },
+        "replication": { "followers": 0, "quorum_followers": 0 },
     });
     assert_eq!(serde_json::to_value(&view).unwrap(), form);
     assert_eq!(serde_json::from_value::<NodeView>(form).unwrap(), view);

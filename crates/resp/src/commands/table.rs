@@ -170,6 +170,9 @@ commands! {
         "key";
     Quit "quit" -1 [0 0 0] Connection One "1.0.0" "Closes the connection." "";
     RandomKey "randomkey" 1 [0 0 0] Range One "1.0.0" "Returns a random key name." "";
+    ReadOnly "readonly" 1 [0 0 0] Connection One "3.0.0"
+        "Permits stale reads. Has no effect: reads are never stale." "";
+    ReadWrite "readwrite" 1 [0 0 0] Connection One "3.0.0" "Undoes READONLY." "";
     Rename "rename" 3 [1 2 1] Write Together "1.0.0"
         "Renames a key and overwrites the destination." "key newkey";
     RenameNx "renamenx" 3 [1 2 1] Write Together "1.0.0"
@@ -196,6 +199,7 @@ commands! {
     RingkvScan "ringkv.scan" -4 [0 0 0] Node One "7.0.0" "Returns keys in a part of a range." "";
     RingkvWatch "ringkv.watch" 2 [0 0 0] Node One "7.0.0"
         "Waits until the ranges that the node serves differ from a view." "";
+    Role "role" 1 [0 0 0] Server One "2.8.12" "Returns the replication role." "";
     Scan "scan" -2 [0 0 0] Range One "2.8.0" "Iterates over the key names."
         "cursor [MATCH pattern] [COUNT count] [TYPE type]";
     Script "script" -2 [0 0 0] Server One "2.6.0" "Commands about Lua scripts."
@@ -224,6 +228,8 @@ commands! {
     Type "type" 2 [1 1 1] Read One "1.0.0" "Determines the type of value stored at a key." "key";
     Unlink "unlink" -2 [1 -1 1] Write Sum "4.0.0" "Deletes keys." "key...";
     Unwatch "unwatch" 1 [0 0 0] Connection One "2.2.0" "Forgets about watched keys." "";
+    Wait "wait" 3 [0 0 0] Server One "3.0.0"
+        "Returns how many followers are certain to have all earlier writes." "numreplicas timeout";
     Watch "watch" -2 [1 -1 1] Read Versions "2.2.0"
         "Monitors changes to keys to determine the execution of a transaction." "key...";
 }

@@ -1,6 +1,9 @@
+use std::collections::BTreeSet;
+
 use crate::Command;
 
-use super::{COMMANDS, Id, Kind, Spread, lookup, unknown_command_error};
+use super::missing::MISSING;
+use super::{COMMANDS, Id, Kind, Spread, lookup, missing_feature, unknown_command_error};
 
 #[test]
 fn the_table_is_sorted_and_found_in_any_case() {
@@ -56,9 +59,31 @@ fn keyed_kinds_have_keys_and_no_other() {
 
 #[test]
 fn an_unknown_command_is_named_as_redis_does() {
-    let error = unknown_command_error(b"foo", [b"bar".as_slice(), b"b\r\nz"]);
-    let as_in_redis = "ERR unknown command 'foo', with args beginning with: 'bar' 'b  z' (ringkv ";
-    assert!(error.starts_with(as_in_redis), "{error}");
+    let error = unknown_command_error(b"f\to\0o", [b"bar".as_slice(), b"b\r\nz", b"x\0y"]);
+    assert_eq!(error, "ERR unknown command 'f\to', with args beginning with: 'bar' 'b  z' 'x' ");
     let long = unknown_command_error(&[b'x'; 300], [[b'y'; 300].as_slice(), b"z"]);
-    assert!(long.len() < 480, "{long}");
+    let (name, arg) = ("x".repeat(128), "y".repeat(128));
+    assert_eq!(long, format!("ERR unknown command '{name}', with args beginning with: '{arg}' "));
+}
+
+#[test]
+fn a_missing_command_names_its_own_feature() {
+    for (name, feature) in [("LPUSH", "lists"), ("zAdd", "sorted sets"), ("publish", "pub/sub")] {
+        let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
+        assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");
+    }
+    for name in ["get", "", "lpus", "lpush lpushx", "json.get"] {
+        assert_eq!(missing_feature(name.as_bytes()), None, "{name}");
+    }
+}
+
+#[test]
+fn every_command_of_redis_is_either_present_or_missing() {
+    /// What `COMMAND COUNT` returns in Redis 7.0.15.
+    const REDIS_COMMANDS: usize = 240;
+    let present = COMMANDS.iter().map(|spec| spec.name).filter(|name| !name.starts_with("ringkv."));
+    let missing = MISSING.iter().flat_map(|(_, commands)| commands.split(' '));
+    let all: Vec<&str> = present.chain(missing).collect();
+    assert_eq!(all.len(), REDIS_COMMANDS);
+    assert_eq!(BTreeSet::from_iter(all).len(), REDIS_COMMANDS, "a command is listed twice");
 }

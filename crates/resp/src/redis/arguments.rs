@@ -4,7 +4,7 @@ use super::Reply;
 
 /// Names that stand for a key, and for a number.
 const KEYS: [&str; 6] = ["key", "newkey", "source", "destination", "key1", "key2"];
-const NUMBERS: [&str; 15] = [
+const NUMBERS: [&str; 17] = [
     "count",
     "cursor",
     "database",
@@ -14,11 +14,13 @@ const NUMBERS: [&str; 15] = [
     "milliseconds",
     "minimum",
     "number-of-keys",
+    "numreplicas",
     "offset",
     "protocol",
     "samples",
     "seconds",
     "start",
+    "timeout",
     "ttl",
 ];
 

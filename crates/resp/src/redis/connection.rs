@@ -228,7 +228,8 @@ impl Session {
                 _ => Err(arity_error("ping").into()),
             },
             Id::Echo => Ok(Reply::value(command.arg_bytes(1))),
-            Id::Quit => Ok(Reply::Ok),
+            // Leaders serve all reads, so READONLY permits something that never happens.
+            Id::Quit | Id::ReadOnly | Id::ReadWrite => Ok(Reply::Ok),
             Id::Reset => {
                 if self.access == Access::Unlocked {
                     self.access = Access::Locked;

@@ -1,51 +1,16 @@
-//! Pure. Commands about the server: INFO, CONFIG, COMMAND, TIME.
+//! Pure. Commands about the server: INFO, CONFIG, COMMAND, TIME, ROLE, WAIT.
 
-use std::collections::BTreeMap;
-use std::fmt::Write as _;
-
+use crate::Command;
 use crate::commands::{
     COMMANDS, CommandSpec, Id, Kind, arity_error, lookup, unknown_subcommand_error,
 };
-use crate::{Command, is_keyword};
 
 use super::arguments::arguments;
-use super::{DATABASES, Glob, MAX_SLOW_COMMANDS, Outcome, REDIS_VERSION, Reply, SLOW};
-
-/// Names and values.
-pub type Lines = Vec<(&'static str, String)>;
-
-/// What a server says about itself.
-#[derive(Clone, Debug, Default)]
-pub struct Facts {
-    /// The wall clock, in microseconds since the Unix epoch.
-    pub unix_micros: u64,
-    /// The number of the process.
-    pub process_id: u32,
-    /// The port of RESP clients.
-    pub port: u16,
-    /// For how long it has been running.
-    pub uptime_seconds: u64,
-    /// Clients at present.
-    pub connected_clients: u64,
-    /// The most clients at a time.
-    pub max_clients: u64,
-    /// Clients ever.
-    pub total_connections: u64,
-    /// Commands ever.
-    pub total_commands: u64,
-    /// The longest value.
-    pub max_value_bytes: u64,
-    /// When writes are brought to disk, in Redis' word for it; `None` where others keep the data.
-    pub appendfsync: Option<&'static str>,
-    /// It does not serve yet.
-    pub is_loading: bool,
-    /// The keys of each database by the last count, and how many of them expire some day.
-    pub keyspace: BTreeMap<u8, (u64, u64)>,
-    /// Bytes of keys and values, by the same count.
-    pub stored_bytes: u64,
-    /// What only this kind of server has to say, by sections of INFO.
-    pub own: Vec<(&'static str, Lines)>,
-}
+use super::facts::{Facts, Lines};
+use super::info::info;
+use super::{
+    DATABASES, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Outcome, Reply, SLOW, parse_integer,
+};
 
 /// Answers a command of kind `Server`.
 pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome {
@@ -55,6 +20,8 @@ pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome 
         Id::Command => about_commands(command),
         Id::Acl => only(command, "whoami", Reply::text("default")),
         Id::Module => only(command, "list", Reply::Array(Vec::new())),
+        Id::Role => Ok(role()),
+        Id::Wait => wait(command, facts),
         Id::Time => {
             let parts = [facts.unix_micros / 1_000_000, facts.unix_micros % 1_000_000];
             Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec()))
@@ -79,79 +46,21 @@ fn only(command: &Command, subcommand: &str, reply: Reply) -> Outcome {
     }
 }
 
-/// The sections of INFO, in their order.
-const SECTIONS: [&str; 8] =
-    ["Server", "Clients", "Memory", "Persistence", "Stats", "Replication", "Cluster", "Keyspace"];
-
-fn info(command: &Command, facts: &Facts) -> Reply {
-    let every = ["all", "default", "everything"];
-    let is_wanted = |section: &&str| {
-        let names = |word: &[u8]| {
-            is_keyword(word, section) || every.iter().any(|name| is_keyword(word, name))
-        };
-        command.len() == 1 || command.args().skip(1).any(names)
-    };
-    let common = common_lines(facts);
-    let mut text = String::new();
-    for section in SECTIONS.iter().filter(|section| is_wanted(section)) {
-        let gap = if text.is_empty() { "" } else { "\r\n" };
-        let _ = write!(text, "{gap}# {section}\r\n");
-        let lines = common.iter().filter(|(of, ..)| of == section);
-        let lines = lines.map(|(_, name, value)| (name, value));
-        let own = facts.own.iter().filter(|(of, _)| of.eq_ignore_ascii_case(section));
-        let own = own.flat_map(|(_, lines)| lines).map(|(name, value)| (name, value));
-        for (name, value) in lines.chain(own) {
-            let _ = write!(text, "{name}:{value}\r\n");
-        }
+/// A write is acknowledged only when a quorum has it, and replies keep their order. So the client
+/// sees this reply only after the count holds for all its earlier writes. No more than a quorum is
+/// ever promised, so waiting longer would not raise the count.
+fn wait(command: &Command, facts: &Facts) -> Outcome {
+    let integer = |place| command.arg(place).and_then(parse_integer);
+    integer(1).ok_or(NOT_AN_INTEGER)?;
+    if integer(2).ok_or("ERR timeout is not an integer or out of range")? < 0 {
+        return Err("ERR timeout is negative".into());
     }
-    Reply::Verbatim(text)
+    Ok(Reply::Integer(facts.quorum_followers.into()))
 }
 
-/// What every kind of server says: section, name, value.
-fn common_lines(facts: &Facts) -> Vec<(&'static str, &'static str, String)> {
-    let mut lines = vec![
-        ("Server", "redis_version", REDIS_VERSION.to_owned()),
-        ("Server", "redis_mode", "standalone".to_owned()),
-        ("Server", "ringkv_version", env!("CARGO_PKG_VERSION").to_owned()),
-        ("Server", "arch_bits", usize::BITS.to_string()),
-        ("Server", "process_id", facts.process_id.to_string()),
-        ("Server", "tcp_port", facts.port.to_string()),
-        ("Server", "uptime_in_seconds", facts.uptime_seconds.to_string()),
-        ("Server", "uptime_in_days", (facts.uptime_seconds / 86_400).to_string()),
-        ("Clients", "connected_clients", facts.connected_clients.to_string()),
-        ("Clients", "maxclients", facts.max_clients.to_string()),
-        ("Clients", "blocked_clients", "0".to_owned()),
-        ("Memory", "used_memory", facts.stored_bytes.to_string()),
-        ("Memory", "used_memory_human", in_units(facts.stored_bytes)),
-        ("Memory", "maxmemory", "0".to_owned()),
-        ("Memory", "maxmemory_policy", "noeviction".to_owned()),
-        ("Persistence", "loading", u8::from(facts.is_loading).to_string()),
-        ("Persistence", "aof_enabled", "1".to_owned()),
-        ("Stats", "total_connections_received", facts.total_connections.to_string()),
-        ("Stats", "total_commands_processed", facts.total_commands.to_string()),
-        ("Replication", "role", "master".to_owned()),
-        ("Replication", "connected_slaves", "0".to_owned()),
-        ("Cluster", "cluster_enabled", "0".to_owned()),
-    ];
-    for (database, (keys, expiring)) in &facts.keyspace {
-        let name = DATABASE_NAMES.get(usize::from(*database)).copied().unwrap_or("db");
-        lines.push(("Keyspace", name, format!("keys={keys},expires={expiring},avg_ttl=0")));
-    }
-    lines
-}
-
-const DATABASE_NAMES: [&str; DATABASES as usize] = [
-    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12",
-    "db13", "db14", "db15",
-];
-
-/// As Redis writes sizes for people: `1.50K`.
-fn in_units(bytes: u64) -> String {
-    let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
-    match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
-        Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),
-        None => format!("{bytes}B"),
-    }
+/// Followers are not listed, because clients would try to read from them.
+fn role() -> Reply {
+    Reply::Array(vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())])
 }
 
 fn config(command: &Command, facts: &Facts) -> Outcome {

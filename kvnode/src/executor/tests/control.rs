@@ -1,3 +1,4 @@
+use node_api::router_protocol::{Lookups, Replication};
 use node_api::{Given, NodeView};
 
 use super::*;
@@ -47,4 +48,22 @@ fn views_are_numbered_by_what_routers_see() {
     let after = seen();
     assert_eq!((after.view, after.admitted), (before.view + 1, false));
     assert_eq!(after.ranges, segments.ranges);
+}
+
+#[test]
+fn a_sample_publishes_lookups_and_followers() {
+    let mut bench = Bench::new();
+    for line in ["SET a 1", "SET b 1 PX 5", "INCR a", "INCR c", "GET a", "MGET a b none"] {
+        bench.ask(line);
+    }
+    bench.time.pass(1_000);
+    bench.ask("GET b");
+    assert_eq!(bench.ask("WAIT 1 0"), "0");
+    let replication = Replication { followers: 2, quorum_followers: 1 };
+    bench.executor.control(ControlRequest::Sample(replication));
+    assert_eq!(bench.ask("WAIT 2 0"), "1");
+    let view = bench.executor.watch_view();
+    let view: NodeView = serde_json::from_slice(&view.borrow().json).expect("a view");
+    assert_eq!(view.lookups, Lookups { hits: 3, misses: 2, expired: 1 });
+    assert_eq!(view.replication, replication);
 }

@@ -38,9 +38,7 @@ impl Difference {
                 "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \
                  doubles of the platform, whose last digits differ between platforms"
             }
-            Self::LongerError => {
-                "unknown commands and over-long strings: the same words, and then what to do"
-            }
+            Self::LongerError => "over-long strings: the same words, and then what to do",
             Self::NoText => {
                 "errors that repeat what was sent: bytes that are no text are shown as such; Redis \
                  repeats them as they are, up to the first zero"
@@ -194,8 +192,7 @@ fn long_double(ours: &Answer, theirs: &Answer) -> Option<Difference> {
 
 fn longer_error(ours: &Answer, theirs: &Answer) -> Option<Difference> {
     let (Answer::Error(ours), Answer::Error(theirs)) = (ours, theirs) else { return None };
-    let may = ["ERR unknown command ", "ERR string exceeds maximum allowed size"];
-    let is_known = may.iter().any(|beginning| theirs.starts_with(beginning));
+    let is_known = theirs.starts_with("ERR string exceeds maximum allowed size");
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
 }
 
@@ -265,9 +262,7 @@ mod tests {
             Some(LongDouble),
         );
         check("INCRBYFLOAT a 1", "$3\r\n1.1\r\n", "$3\r\n1.2\r\n", None);
-        check("FOO", "-ERR unknown command 'FOO' (so)\r\n", "-ERR unknown command 'FOO'\r\n", {
-            Some(LongerError)
-        });
+        check("FOO", "-ERR unknown command 'FOO' (so)\r\n", "-ERR unknown command 'FOO'\r\n", None);
         check("GET", "-ERR wrong number (so)\r\n", "-ERR wrong number\r\n", None);
         check("SCAN -1", "-ERR invalid cursor\r\n", "*0\r\n", Some(Cursor));
         check("SCAN 1", "-ERR invalid cursor\r\n", "*0\r\n", None);
@@ -297,11 +292,11 @@ mod tests {
         assert_eq!(judge_bytes(loose, strict, b":1\r\n:1\r\n"), Verdict::Different);
         let longer = b"*1\r\n$4\r\nPING\r\n*2\r\n$3\r\nGET\r\n$0\r\nk20\r\n";
         assert_eq!(judge_bytes(longer, strict, b"+OK\r\n:1\r\n"), Verdict::Known(Strict));
-        let unknown = b"-ERR unknown command 'a', with args beginning with: ";
-        let ours = [&b":1\r\n"[..], unknown, b"(so)\r\n"].concat();
-        let theirs = [&b":1\r\n"[..], unknown, b"\r\n"].concat();
+        let too_long = b"-ERR string exceeds maximum allowed size ";
+        let ours = [&b":1\r\n"[..], too_long, b"(so)\r\n"].concat();
+        let theirs = [&b":1\r\n"[..], too_long, b"\r\n"].concat();
         assert_eq!(check(&ours, &theirs), Verdict::Known(LongerError));
-        let theirs = [&b":2\r\n"[..], unknown, b"\r\n"].concat();
+        let theirs = [&b":2\r\n"[..], too_long, b"\r\n"].concat();
         assert_eq!(check(&ours, &theirs), Verdict::Different);
     }
 }

@@ -1,10 +1,24 @@
+use std::time::Duration;
+
 use crate::commands::{COMMANDS, Kind, lookup};
 
 use super::command;
-use crate::redis::{Facts, Outcome, Reply, answer_about_server};
+use crate::redis::{Facts, Outcome, ProcessUsage, Reply, Sampler, answer_about_server};
 
 fn facts() -> Facts {
+    let mut sampler = Sampler::default();
+    for (ms, commands, bytes) in [(1_000, 50, 0), (3_000, 650, 2_048), (3_500, 9_000, 1_536)] {
+        sampler.record(Duration::from_millis(ms), commands, bytes);
+    }
     Facts {
+        sampler,
+        process_usage: Some(|| {
+            let (user_time, system_time) = (Duration::from_millis(1_250), Duration::ZERO);
+            Some(ProcessUsage { resident_bytes: 4_096, system_bytes: 1, user_time, system_time })
+        }),
+        keyspace_hits: 7,
+        followers: 2,
+        quorum_followers: 1,
         unix_micros: 5_000_007,
         port: 6379,
         max_clients: 10,
@@ -90,4 +104,40 @@ fn the_keys_of_a_command() {
 #[test]
 fn the_time_is_seconds_and_microseconds() {
     assert_eq!(ask("TIME"), Ok(Reply::Array(vec![Reply::text("5"), Reply::text("7")])));
+}
+
+#[test]
+fn info_has_the_fields_that_exporters_read() {
+    for (section, line) in [
+        ("stats", "instantaneous_ops_per_sec:300"),
+        ("stats", "keyspace_hits:7"),
+        ("stats", "evicted_keys:0"),
+        ("memory", "used_memory_peak:2048"),
+        ("memory", "used_memory_rss:4096"),
+        ("cpu", "used_cpu_user:1.250000"),
+        ("replication", "connected_slaves:2"),
+    ] {
+        let text = info(&format!("INFO {section}"));
+        assert!(text.lines().any(|found| found == line), "{line} in {text}");
+    }
+}
+
+#[test]
+fn wait_checks_its_arguments_as_redis_does_and_never_claims_more_than_a_quorum() {
+    for line in ["WAIT 0 0", "WAIT 1 100", "WAIT 2 0", "WAIT -1 9223372036854775807"] {
+        assert_eq!(ask(line), Ok(Reply::Integer(1)), "{line}");
+    }
+    for (line, error) in [
+        ("WAIT x x", "ERR value is not an integer or out of range"),
+        ("WAIT 0 1.5", "ERR timeout is not an integer or out of range"),
+        ("WAIT 0 -1", "ERR timeout is negative"),
+    ] {
+        assert_eq!(ask(line), Err(error.into()), "{line}");
+    }
+}
+
+#[test]
+fn the_role_is_master() {
+    let role = vec![Reply::text("master"), Reply::Integer(0), Reply::Array(Vec::new())];
+    assert_eq!(ask("ROLE"), Ok(Reply::Array(role)));
 }

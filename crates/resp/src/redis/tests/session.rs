@@ -59,6 +59,8 @@ fn simple_ones() {
             ("PING a b", "-ERR wrong number of arguments for 'ping' command"),
             ("ECHO hello", "$5 hello"),
             ("QUIT", "+OK"),
+            ("READONLY", "+OK"),
+            ("READWRITE", "+OK"),
             ("SELECT 0", "+OK"),
             ("SELECT 15", "+OK"),
             ("SELECT 16", "-ERR DB index is out of range"),

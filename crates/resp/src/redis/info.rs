@@ -1,0 +1,148 @@
+//! Pure. The reply to INFO. A field that ringkv does not measure is left out, not reported as 0.
+
+use std::fmt::Write as _;
+
+use crate::{Command, is_keyword};
+
+use super::facts::Facts;
+use super::{DATABASES, REDIS_VERSION, Reply};
+
+/// Section, name and value.
+type Line = (&'static str, &'static str, String);
+
+/// Fields that never change, mostly because ringkv does not evict, block, fork or publish.
+const CONSTANTS: &[(&str, &str, &str)] = &[
+    ("Clients", "blocked_clients", "0"),
+    ("Clients", "tracking_clients", "0"),
+    ("Clients", "clients_in_timeout_table", "0"),
+    ("Memory", "maxmemory", "0"),
+    ("Memory", "maxmemory_human", "0B"),
+    ("Memory", "maxmemory_policy", "noeviction"),
+    ("Memory", "active_defrag_running", "0"),
+    ("Memory", "lazyfree_pending_objects", "0"),
+    ("Persistence", "async_loading", "0"),
+    ("Persistence", "rdb_bgsave_in_progress", "0"),
+    ("Persistence", "rdb_last_bgsave_status", "ok"),
+    ("Persistence", "rdb_saves", "0"),
+    ("Persistence", "aof_enabled", "1"),
+    ("Persistence", "aof_rewrite_in_progress", "0"),
+    ("Persistence", "aof_rewrite_scheduled", "0"),
+    ("Persistence", "aof_last_bgrewrite_status", "ok"),
+    // A failed write ends the server.
+    ("Persistence", "aof_last_write_status", "ok"),
+    ("Stats", "evicted_keys", "0"),
+    ("Stats", "pubsub_channels", "0"),
+    ("Stats", "pubsub_patterns", "0"),
+    ("Stats", "pubsubshard_channels", "0"),
+    ("Stats", "latest_fork_usec", "0"),
+    ("Stats", "total_forks", "0"),
+    // As in ROLE: there is no Redis replication stream.
+    ("Replication", "master_repl_offset", "0"),
+    ("Replication", "repl_backlog_active", "0"),
+    ("Cluster", "cluster_enabled", "0"),
+];
+
+/// The sections of INFO, in their order.
+const SECTIONS: [&str; 9] = [
+    "Server",
+    "Clients",
+    "Memory",
+    "Persistence",
+    "Stats",
+    "Replication",
+    "CPU",
+    "Cluster",
+    "Keyspace",
+];
+
+pub(super) fn info(command: &Command, facts: &Facts) -> Reply {
+    let every = ["all", "default", "everything"];
+    let is_wanted = |section: &&str| {
+        let names = |word: &[u8]| {
+            is_keyword(word, section) || every.iter().any(|name| is_keyword(word, name))
+        };
+        command.len() == 1 || command.args().skip(1).any(names)
+    };
+    let common = [measured_lines(facts), process_lines(facts), constant_lines()].concat();
+    let mut text = String::new();
+    for section in SECTIONS.iter().filter(|section| is_wanted(section)) {
+        let gap = if text.is_empty() { "" } else { "\r\n" };
+        let _ = write!(text, "{gap}# {section}\r\n");
+        let lines = common.iter().filter(|(of, ..)| of == section);
+        let lines = lines.map(|(_, name, value)| (name, value));
+        let own = facts.own.iter().filter(|(of, _)| of.eq_ignore_ascii_case(section));
+        let own = own.flat_map(|(_, lines)| lines).map(|(name, value)| (name, value));
+        for (name, value) in lines.chain(own) {
+            let _ = write!(text, "{name}:{value}\r\n");
+        }
+    }
+    Reply::Verbatim(text)
+}
+
+fn measured_lines(facts: &Facts) -> Vec<Line> {
+    let peak_bytes = facts.sampler.peak_stored_bytes.max(facts.stored_bytes);
+    let mut lines = vec![
+        ("Server", "redis_version", REDIS_VERSION.to_owned()),
+        ("Server", "redis_mode", "standalone".to_owned()),
+        ("Server", "ringkv_version", env!("CARGO_PKG_VERSION").to_owned()),
+        ("Server", "arch_bits", usize::BITS.to_string()),
+        ("Server", "process_id", facts.process_id.to_string()),
+        ("Server", "tcp_port", facts.port.to_string()),
+        ("Server", "server_time_usec", facts.unix_micros.to_string()),
+        ("Server", "uptime_in_seconds", facts.uptime_seconds.to_string()),
+        ("Server", "uptime_in_days", (facts.uptime_seconds / 86_400).to_string()),
+        ("Clients", "connected_clients", facts.connected_clients.to_string()),
+        ("Clients", "maxclients", facts.max_clients.to_string()),
+        ("Memory", "used_memory", facts.stored_bytes.to_string()),
+        ("Memory", "used_memory_human", in_units(facts.stored_bytes)),
+        ("Memory", "used_memory_peak", peak_bytes.to_string()),
+        ("Memory", "used_memory_peak_human", in_units(peak_bytes)),
+        ("Memory", "used_memory_dataset", facts.stored_bytes.to_string()),
+        ("Persistence", "loading", u8::from(facts.is_loading).to_string()),
+        ("Stats", "total_connections_received", facts.total_connections.to_string()),
+        ("Stats", "total_commands_processed", facts.total_commands.to_string()),
+        ("Stats", "instantaneous_ops_per_sec", facts.sampler.commands_per_second.to_string()),
+        ("Stats", "rejected_connections", facts.rejected_connections.to_string()),
+        ("Stats", "evicted_clients", facts.evicted_clients.to_string()),
+        ("Stats", "expired_keys", facts.expired_keys.to_string()),
+        ("Stats", "keyspace_hits", facts.keyspace_hits.to_string()),
+        ("Stats", "keyspace_misses", facts.keyspace_misses.to_string()),
+        ("Replication", "role", "master".to_owned()),
+        ("Replication", "connected_slaves", facts.followers.to_string()),
+    ];
+    for (database, (keys, expiring)) in &facts.keyspace {
+        let name = DATABASE_NAMES.get(usize::from(*database)).copied().unwrap_or("db");
+        lines.push(("Keyspace", name, format!("keys={keys},expires={expiring},avg_ttl=0")));
+    }
+    lines
+}
+
+fn process_lines(facts: &Facts) -> Vec<Line> {
+    let Some(usage) = facts.process_usage.and_then(|read| read()) else { return Vec::new() };
+    vec![
+        ("Memory", "used_memory_rss", usage.resident_bytes.to_string()),
+        ("Memory", "used_memory_rss_human", in_units(usage.resident_bytes)),
+        ("Memory", "total_system_memory", usage.system_bytes.to_string()),
+        ("Memory", "total_system_memory_human", in_units(usage.system_bytes)),
+        ("CPU", "used_cpu_sys", format!("{:.6}", usage.system_time.as_secs_f64())),
+        ("CPU", "used_cpu_user", format!("{:.6}", usage.user_time.as_secs_f64())),
+    ]
+}
+
+fn constant_lines() -> Vec<Line> {
+    CONSTANTS.iter().map(|&(section, name, value)| (section, name, value.to_owned())).collect()
+}
+
+const DATABASE_NAMES: [&str; DATABASES as usize] = [
+    "db0", "db1", "db2", "db3", "db4", "db5", "db6", "db7", "db8", "db9", "db10", "db11", "db12",
+    "db13", "db14", "db15",
+];
+
+/// As Redis writes sizes for people: `1.50K`.
+fn in_units(bytes: u64) -> String {
+    let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
+    match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {
+        Some((bits, unit)) => format!("{:.2}{unit}", bytes as f64 / (1_u64 << bits) as f64),
+        None => format!("{bytes}B"),
+    }
+}
