@@ -114,6 +114,7 @@ pub(crate) async fn run(
     if let Some(copy) = &copy {
         tokio::spawn(copy.relay_peers(peers.clone()));
     }
+    let rate_limit = copy.map(|copy| copy.rate_limit).unwrap_or_default();
     let (ownership, mailbox) = Ownership::new();
     // Told apart, so that the end of a server does not wait for what a silent peer leaves open.
     let (handoffs, handoff_token) = drain::channel();
@@ -125,7 +126,7 @@ pub(crate) async fn run(
         clock: clock.clone(),
         control: requests.clone(),
         peers: known_peers.clone(),
-        throttle: Throttle::new(clients, config.rests, known_peers),
+        throttle: Throttle::new(clients, config.rests, rate_limit, known_peers),
         metrics: HandoffMetrics::register(&mut registry),
         limits: config.handoff,
         drain: handoff_token,

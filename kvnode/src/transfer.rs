@@ -4,6 +4,7 @@
 mod link;
 mod listener;
 mod metrics;
+mod rate_limit;
 mod rests;
 mod scan;
 mod source;
@@ -32,6 +33,7 @@ use wire::Hello;
 pub(crate) use link::{Link, LinkError};
 pub(crate) use listener::listen;
 pub(crate) use metrics::HandoffMetrics;
+pub(crate) use rate_limit::RateLimit;
 pub use rests::Rests;
 pub(crate) use throttle::Throttle;
 pub(crate) use wire::{LENGTH_BYTES, ToTarget, check_any as fuzz_frames};

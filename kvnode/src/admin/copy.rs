@@ -19,6 +19,7 @@ use tokio::sync::watch;
 use super::answer::{Body, Refused};
 use super::long_poll::Known;
 use super::{for_those_who_know, metrics_text};
+use crate::transfer::RateLimit;
 
 /// A host has one copy of a server at most.
 const MAX_COPIES: usize = ring::MAX_MEMBERS;
@@ -29,12 +30,14 @@ pub(crate) struct CopyApi {
     pub(crate) state: watch::Sender<CopyState>,
     pub(crate) roster: watch::Sender<Roster>,
     pub(crate) metrics: CopyMetrics,
+    /// Shared by the snapshots and the handoffs that this replica sends.
+    pub(crate) rate_limit: RateLimit,
 }
 
 impl CopyApi {
     pub(crate) fn new(roster: Roster) -> Self {
-        let (state, metrics) = Default::default();
-        Self { state, roster: watch::Sender::new(roster), metrics }
+        let (state, metrics, rate_limit) = Default::default();
+        Self { state, roster: watch::Sender::new(roster), metrics, rate_limit }
     }
 
     /// The paths that all copies have.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use copies::Message;
 use shell::blocking;
 use tokio::time::{Instant, sleep};
@@ -18,6 +19,8 @@ use crate::transfer::{Link, LinkError};
 const MAX_UNCONFIRMED: usize = 4;
 /// Before the next attempt: each has a memtable written out.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
+/// The longest time in which the receiver hears nothing.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// One attempt to fill a copy.
 pub(super) struct Fill {
@@ -60,20 +63,26 @@ impl Fill {
             (piece, checkpoint) =
                 blocking::run(move || (files.read(&mut checkpoint), checkpoint)).await?;
             let Some(Piece { path, bytes }) = piece? else { break };
-            let rate = self.api.roster.borrow().max_bytes_per_second.unwrap_or(u64::MAX).max(1);
-            // However low the rate, the other side hears something each second.
-            for part in bytes.chunks(usize::try_from(rate).unwrap_or(usize::MAX)) {
-                let piece = Piece { path: path.clone(), bytes: bytes.slice_ref(part) };
-                link.send(Frame::Piece(piece).encode());
-                if n_unconfirmed == MAX_UNCONFIRMED {
-                    taken(&mut link).await?;
-                } else {
-                    n_unconfirmed += 1;
+            // At most a second's worth at a time, so that a low rate is kept evenly.
+            let part_bytes = self.rate().and_then(|rate| usize::try_from(rate).ok());
+            for part in bytes.chunks(part_bytes.unwrap_or(usize::MAX).max(1)) {
+                let piece = |bytes| Piece { path: path.clone(), bytes };
+                let turn = self.reserve(part.len());
+                while turn > Instant::now() + MAX_PAUSE {
+                    sleep(MAX_PAUSE).await;
+                    // Other transfers may use up the rate for longer than the receiver would wait.
+                    send_piece(&mut link, piece(Bytes::new()), &mut n_unconfirmed).await?;
                 }
+                let wait = turn.saturating_duration_since(Instant::now());
+                if !wait.is_zero() {
+                    sleep(wait).await;
+                    began = Instant::now();
+                }
+                send_piece(&mut link, piece(bytes.slice_ref(part)), &mut n_unconfirmed).await?;
                 n_sent += part.len() as u64;
                 self.api.metrics.fill_bytes.inc_by(part.len() as u64);
                 self.links.tell(Event::Filling(copy, (n_sent * 100 / n_bytes).min(100) as u8));
-                let rest = rest(began.elapsed(), self.load() != load, part.len(), rate);
+                let rest = rest(began.elapsed(), self.load() != load);
                 if !rest.is_zero() {
                     sleep(rest).await;
                 }
@@ -90,18 +99,43 @@ impl Fill {
         }
     }
 
+    /// The server's limit in bytes per second, if it has one.
+    fn rate(&self) -> Option<u64> {
+        self.api.roster.borrow().max_bytes_per_second
+    }
+
+    /// Charges bytes to the server's rate limit, and returns when they may be sent. Handoffs wait
+    /// until nothing is owed, so charging in advance puts the repair of a replica before them.
+    fn reserve(&self, n_bytes: usize) -> Instant {
+        let (limit, now) = (&self.api.rate_limit, Instant::now());
+        let Some(rate) = self.rate() else { return now };
+        let turn = now + limit.owed(rate, now);
+        limit.charge(n_bytes as u64, rate, now);
+        turn
+    }
+
     /// Differs after each read and commit of the server.
     fn load(&self) -> (u64, u64) {
         (self.engine.reads.count(), self.api.metrics.entries.get())
     }
 }
 
-/// How long to rest after so many bytes that `took` so long.
-fn rest(took: Duration, has_clients: bool, n_bytes: usize, bytes_per_second: u64) -> Duration {
-    const MAX_REST: Duration = Duration::from_secs(1);
-    let by_rate = Duration::from_secs_f64(n_bytes as f64 / bytes_per_second as f64);
-    let for_clients = if has_clients { took.min(MAX_REST) } else { Duration::ZERO };
-    by_rate.saturating_sub(took).max(for_clients)
+/// How long to rest after work that `took` so long.
+fn rest(took: Duration, has_clients: bool) -> Duration {
+    if has_clients { took.min(MAX_PAUSE) } else { Duration::ZERO }
+}
+
+async fn send_piece(
+    link: &mut Link,
+    piece: Piece,
+    n_unconfirmed: &mut usize,
+) -> Result<(), Broken> {
+    link.send(Frame::Piece(piece).encode());
+    if *n_unconfirmed == MAX_UNCONFIRMED {
+        return taken(link).await;
+    }
+    *n_unconfirmed += 1;
+    Ok(())
 }
 
 async fn taken(link: &mut Link) -> Result<(), Broken> {
@@ -119,11 +153,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filling_leaves_time_to_clients_and_keeps_to_the_rate() {
-        let rest = |ms, has_clients, rate| {
-            rest(Duration::from_millis(ms), has_clients, 1_000, rate).as_millis()
-        };
-        assert_eq!([rest(5, false, u64::MAX), rest(5, true, u64::MAX)], [0, 5]);
-        assert_eq!([rest(5, true, 2_000), rest(9_000, true, 2_000)], [495, 1_000]);
+    fn filling_leaves_time_to_clients() {
+        let rest = |ms, has_clients| rest(Duration::from_millis(ms), has_clients).as_millis();
+        assert_eq!([rest(5, false), rest(5, true), rest(9_000, true)], [0, 5, 1_000]);
     }
 }

@@ -10,15 +10,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_api::Peers;
-use parking_lot::{Mutex, MutexGuard};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Rests;
+use super::{RateLimit, Rests};
 use crate::metrics::Metrics;
 
-/// How much may go out at once after a time of rest.
-const BURST: Duration = Duration::from_millis(50);
 /// From how many commands a second on clients count as being served.
 const BUSY_COMMANDS_PER_SECOND: u64 = 1_000;
 /// How often it is looked at how many there were.
@@ -33,6 +31,7 @@ const MAX_REST: Duration = Duration::from_millis(250);
 pub(crate) struct Throttle {
     clients: Arc<Metrics>,
     rests: Rests,
+    limit: RateLimit,
     /// With the bound on bytes a second.
     peers: watch::Receiver<Peers>,
     account: Mutex<Account>,
@@ -40,9 +39,6 @@ pub(crate) struct Throttle {
 
 #[derive(Debug)]
 struct Account {
-    bytes_per_second: Option<u64>,
-    /// When everything that was charged is paid for.
-    paid_at: Instant,
     /// How many captured bytes may still be charged before the scan has sent more.
     captured_left: u64,
     clients: Activity,
@@ -50,40 +46,36 @@ struct Account {
 
 impl Throttle {
     /// Counts the commands of these metrics.
-    pub(crate) fn new(clients: Arc<Metrics>, rests: Rests, peers: watch::Receiver<Peers>) -> Self {
-        let now = Instant::now();
-        let activity = Activity { looked_at: now, n_commands: 0, is_busy: false };
-        let account =
-            Account { bytes_per_second: None, paid_at: now, captured_left: 0, clients: activity };
-        Self { clients, rests, peers, account: Mutex::new(account) }
+    pub(crate) fn new(
+        clients: Arc<Metrics>,
+        rests: Rests,
+        limit: RateLimit,
+        peers: watch::Receiver<Peers>,
+    ) -> Self {
+        let activity = Activity { looked_at: Instant::now(), n_commands: 0, is_busy: false };
+        let account = Mutex::new(Account { captured_left: 0, clients: activity });
+        Self { clients, rests, limit, peers, account }
     }
 
-    /// With the bound that is in force now.
-    fn account(&self) -> MutexGuard<'_, Account> {
-        let bytes_per_second = self.peers.borrow().max_bytes_per_second;
-        let mut account = self.account.lock();
-        if account.bytes_per_second != bytes_per_second {
-            account.bytes_per_second = bytes_per_second;
-            account.paid_at = Instant::now();
-        }
-        account
+    /// The bound that is in force now, in bytes per second.
+    fn rate(&self) -> Option<u64> {
+        self.peers.borrow().max_bytes_per_second
     }
 
     /// Counts bytes of the scan that are sent, and which it took so long to read.
     pub(crate) fn charge_scan(&self, n_bytes: u64, reading: Duration) {
         let rest = self.rest_after(reading);
-        let mut account = self.account();
-        account.captured_left = n_bytes;
-        match account.bytes_per_second {
+        self.account.lock().captured_left = n_bytes;
+        match self.rate() {
             None => self.rests.add(rest, Instant::now()),
-            Some(_) => account.charge(n_bytes),
+            Some(rate) => self.limit.charge(n_bytes, rate, Instant::now()),
         }
     }
 
     /// For how long to leave the processors to clients after so much work in the background.
     pub(crate) fn rest_after(&self, work: Duration) -> Duration {
         let n_commands = self.clients.total_commands();
-        if self.account().clients.are_served(Instant::now(), n_commands) {
+        if self.account.lock().clients.are_served(Instant::now(), n_commands) {
             work.saturating_mul(REST_FACTOR).min(MAX_REST)
         } else {
             Duration::ZERO
@@ -92,10 +84,12 @@ impl Throttle {
 
     /// Counts captured bytes that are sent.
     pub(crate) fn charge_captured(&self, n_bytes: u64) {
-        let mut account = self.account();
+        let mut account = self.account.lock();
         let charged = n_bytes.min(account.captured_left);
         account.captured_left -= charged;
-        account.charge(charged);
+        if let Some(rate) = self.rate() {
+            self.limit.charge(charged, rate, Instant::now());
+        }
     }
 
     /// Returns when nothing is owed.
@@ -111,22 +105,10 @@ impl Throttle {
     }
 
     fn owed(&self) -> Duration {
-        let (account, now) = (self.account(), Instant::now());
-        match account.bytes_per_second {
-            None => self.rests.left(now),
-            Some(_) => account.paid_at.saturating_duration_since(now),
+        match self.rate() {
+            None => self.rests.left(Instant::now()),
+            Some(rate) => self.limit.owed(rate, Instant::now()),
         }
-    }
-}
-
-impl Account {
-    fn charge(&mut self, n_bytes: u64) {
-        let Some(rate) = self.bytes_per_second else { return };
-        let nanos = u128::from(n_bytes) * 1_000_000_000 / u128::from(rate.max(1));
-        let cost = Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX));
-        // What was saved up by a rest is worth a burst at most.
-        let rested = Instant::now().saturating_duration_since(self.paid_at);
-        self.paid_at += rested.saturating_sub(BURST) + cost;
     }
 }
 
@@ -162,7 +144,7 @@ mod tests {
     fn throttle() -> (Throttle, watch::Sender<Peers>) {
         let clients = Arc::new(Metrics::register(&mut Registry::default()));
         let (sender, peers) = watch::channel(Peers::default());
-        (Throttle::new(clients, Rests::default(), peers), sender)
+        (Throttle::new(clients, Rests::default(), RateLimit::default(), peers), sender)
     }
 
     fn set_rate(peers: &watch::Sender<Peers>, max_bytes_per_second: Option<u64>) {
@@ -182,6 +164,15 @@ mod tests {
     }
 
     #[test]
+    fn a_scan_waits_for_what_a_snapshot_has_sent() {
+        let (throttle, peers) = throttle();
+        set_rate(&peers, Some(1_024));
+        assert!(throttle.is_ready());
+        throttle.limit.charge(1 << 30, 1_024, Instant::now());
+        assert!(!throttle.is_ready());
+    }
+
+    #[test]
     fn clients_are_served_from_so_many_commands_a_second_on() {
         let (begin, second) = (Instant::now(), Duration::from_secs(1));
         for (n_commands, busy) in [(999, false), (1_000, true)] {
@@ -198,7 +189,7 @@ mod tests {
         let (throttle, peers) = throttle();
         throttle.charge_scan(1_000, 10 * MS);
         assert_eq!(throttle.owed(), Duration::ZERO);
-        throttle.account().clients.is_busy = true;
+        throttle.account.lock().clients.is_busy = true;
         throttle.charge_scan(1_000, 10 * MS);
         let owed = throttle.owed();
         assert!(owed > 100 * MS && owed <= 10 * REST_FACTOR * MS, "{owed:?}");

@@ -44,6 +44,8 @@ struct Session {
 /// What is being sent.
 struct Stream {
     pieces: mpsc::Receiver<anyhow::Result<Piece>>,
+    /// A piece that was read and waits for the throttle.
+    next: Option<anyhow::Result<Piece>>,
     from: Cursor,
     /// Every write up to this version is in the scan, or was captured and sent.
     watermark: Version,
@@ -99,10 +101,14 @@ async fn next_piece(
     throttle: Option<&Throttle>,
 ) -> Option<anyhow::Result<Piece>> {
     let Some(stream) = stream else { return std::future::pending().await };
+    if stream.next.is_none() {
+        stream.next = Some(stream.pieces.recv().await?);
+    }
+    // Last, so that no other handoff can pass the throttle before this piece is charged.
     if let Some(throttle) = throttle {
         throttle.ready().await;
     }
-    stream.pieces.recv().await
+    stream.next.take()
 }
 
 /// Ends when something was captured, or more of what was is on disk.
@@ -247,6 +253,7 @@ impl Driver {
         let (store, ranges) = (context.store.clone(), self.terms.ranges.clone());
         session.stream = Some(Stream {
             pieces: scan::start(store, ranges, from, base.version, context.limits.chunk_bytes),
+            next: None,
             from,
             watermark: base.version,
             passed: None,
@@ -267,7 +274,8 @@ impl Driver {
         }
         while self.send_durable(session, &queue) {
             let stream = session.stream.as_mut().filter(|_| self.context.throttle.is_ready());
-            if let Some(piece) = stream.and_then(|stream| stream.pieces.try_recv().ok()) {
+            let next = |it: &mut Stream| it.next.take().or_else(|| it.pieces.try_recv().ok());
+            if let Some(piece) = stream.and_then(next) {
                 self.send_piece(session, Some(piece))?;
             }
         }
