@@ -101,7 +101,7 @@ impl Coordinator {
             let incarnation = server.incarnation.to_string();
             return Err(ChangeError::NotLost { name: server.name, incarnation });
         }
-        self.shared.wish.send_modify(|wish| {
+        self.shared.request(|wish| {
             wish.accepted.insert(server);
         });
         Ok(())
@@ -110,7 +110,7 @@ impl Coordinator {
     /// Asks for hash tags, which rings of the first release do not have: keys with a tag move to
     /// its slot. A ring that has them stays as it is.
     pub fn add_hash_tags(&self) {
-        self.shared.wish.send_if_modified(|wish| !std::mem::replace(&mut wish.hash_tags, true));
+        self.shared.request(|wish| wish.hash_tags = true);
     }
 
     /// What scaling to so many servers would do and what would stand in its way. It counts keys
@@ -181,14 +181,12 @@ impl Coordinator {
         change: impl FnOnce(&mut Wish) -> Result<Change, ChangeError>,
     ) -> Result<Change, ChangeError> {
         let mut result = Err(ChangeError::Starting);
-        self.shared.wish.send_if_modified(|wish| {
+        self.shared.request(|wish| {
             let mut next = wish.clone();
             result = change(&mut next);
-            let changed = result.is_ok() && next != *wish;
-            if changed {
+            if result.is_ok() {
                 *wish = next;
             }
-            changed
         });
         self.shared.publish_wanted();
         result

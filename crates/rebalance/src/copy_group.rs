@@ -172,17 +172,26 @@ impl CopyGroup {
         let hosts = self.copies.keys().map(|host| (host.clone(), self.standing(host)));
         let hosts: BTreeMap<_, _> = hosts.collect();
         let complete = hosts.values().filter(|it| **it == Standing::Complete).count();
-        let is_placed = self.wanted == self.placement(policy) && self.only_wanted_vote();
         Copies {
             wanted: policy.copies,
             complete,
             leader: self.leader().map(ToOwned::to_owned),
-            settled: is_placed
-                && policy.copies > 1
-                && [complete, hosts.len()] == [policy.copies; 2],
+            settled: self.is_placed(policy) && self.only_wanted_vote() && complete == policy.copies,
             hosts,
             last: self.last_copy(),
         }
+    }
+
+    /// Whether the replicas are on the hosts that the policy asks for, and all of them vote. A
+    /// follower that is down or lags does not change that.
+    #[must_use]
+    pub fn is_placed(&self, policy: CopyPolicy<'_>) -> bool {
+        let all_vote =
+            |said: &CopyState| said.roster == self.version && said.voters.len() == policy.copies;
+        policy.copies > 1
+            && self.copies.len() == policy.copies
+            && self.wanted == self.placement(policy)
+            && self.leading().is_some_and(|(_, said)| all_vote(said))
     }
 
     /// What a person should know, with the remedy.

@@ -341,7 +341,7 @@ impl<S: RingStore> Driver<S> {
             wished: self.wish.members.clone(),
         };
         replace_if_other(&self.shared.removable, seen.removable());
-        replace_if_other(&self.shared.status, Arc::new(status));
+        self.shared.publish_status(status, &self.wish);
     }
 }
 

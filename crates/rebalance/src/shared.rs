@@ -53,6 +53,28 @@ pub(crate) struct Counts {
 }
 
 impl Shared {
+    /// Changes the desired state. From then on no status of the previous one says `converged`.
+    pub(crate) fn request(&self, change: impl FnOnce(&mut Wish)) {
+        self.wish.send_if_modified(|wish| {
+            let before = wish.clone();
+            change(wish);
+            if !wish.asks_the_same(&before) {
+                self.status.send_modify(|status| Arc::make_mut(status).mark_outdated());
+            }
+            *wish != before
+        });
+    }
+
+    /// Publishes the status of a round that worked towards `planned`.
+    pub(crate) fn publish_status(&self, mut status: Status, planned: &Wish) {
+        // Locked until the status is out, so that no request can come in between.
+        let wish = self.wish.borrow();
+        if !wish.asks_the_same(planned) {
+            status.mark_outdated();
+        }
+        replace_if_other(&self.status, Arc::new(status));
+    }
+
     pub(crate) fn publish_wanted(&self) {
         replace_if_other(&self.wanted, self.wish.borrow().servers());
     }

@@ -35,6 +35,23 @@ pub struct Status {
     pub wished: Vec<String>,
 }
 
+impl Status {
+    /// Withdraws `converged`, because a part of the desired state has not been reached.
+    pub fn mark_unfinished(&mut self) {
+        if self.state == ClusterState::Converged {
+            self.state = ClusterState::Moving;
+        }
+    }
+
+    /// Marks it as older than the latest accepted change.
+    pub(crate) fn mark_outdated(&mut self) {
+        if self.state == ClusterState::Converged {
+            self.reasons.push("a change was just accepted and has not begun yet".to_owned());
+        }
+        self.mark_unfinished();
+    }
+}
+
 /// What the coordinator is at.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -44,9 +61,9 @@ pub enum ClusterState {
     Starting,
     /// The first owners are being recorded.
     Bootstrapping,
-    /// Ownership equals the ring document.
+    /// Every accepted change is done: ownership equals the ring document.
     Converged,
-    /// Ranges are moving.
+    /// A change is under way.
     Moving,
     /// Something has to happen first; see the reasons.
     Blocked,

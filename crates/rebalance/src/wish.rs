@@ -102,6 +102,12 @@ impl Wish {
         Ok(Change::between(before, self.members.clone()))
     }
 
+    /// Whether both ask for the same cluster, whatever servers are still on their way out.
+    pub(crate) fn asks_the_same(&self, other: &Self) -> bool {
+        (&self.members, &self.accepted, self.hash_tags)
+            == (&other.members, &other.accepted, other.hash_tags)
+    }
+
     /// All that shall exist.
     pub(crate) fn servers(&self) -> BTreeSet<String> {
         self.members.iter().chain(&self.leavers).cloned().collect()

@@ -31,7 +31,7 @@ pub(crate) fn status(cluster: &ClusterName, facts: &Facts, table: &Table) -> Sta
     if let Some(rebalance) = &mut rebalance {
         rebalance.epoch = table.ring_epoch;
     }
-    Status {
+    let mut status = Status {
         epoch: table.ring_epoch,
         state: state(&told, facts.document.is_some()),
         reasons: reasons(&told.conditions),
@@ -41,7 +41,12 @@ pub(crate) fn status(cluster: &ClusterName, facts: &Facts, table: &Table) -> Sta
         lost: Vec::new(),
         hash_tags: table.hash_tags.share(),
         wished: Vec::new(),
+    };
+    if told.observed_generation < object.metadata.generation {
+        status.mark_unfinished();
+        status.reasons.push("the operator has not seen the latest spec yet".to_owned());
     }
+    status
 }
 
 /// The parts that are shown, each of them as far as it is understood.
@@ -51,6 +56,7 @@ fn read(object: &DynamicObject) -> KvClusterStatus {
         value.and_then(|value| T::deserialize(value).ok()).unwrap_or_default()
     }
     KvClusterStatus {
+        observed_generation: part(object, "/status/observedGeneration"),
         rebalance: part(object, "/status/rebalance"),
         servers: part(object, "/status/servers"),
         conditions: part(object, "/status/conditions"),

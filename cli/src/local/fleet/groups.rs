@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use node_api::{CopyState, NodeClient, Roster, Standing};
-use rebalance::{Copies, CopyPolicy, Status};
+use rebalance::{Copies, CopyPolicy, ServerRole, ServerStatus, Status};
 use tokio::time::sleep;
 
 use super::Fleet;
@@ -79,7 +79,8 @@ impl Fleet {
         }
     }
 
-    /// The status of the ring, with what is known of the copies.
+    /// The status of the ring, with what is known of the copies. It is `converged` only when
+    /// removed servers are gone and all replicas are in place, which the coordinator does not see.
     pub(in crate::local) fn with_copies(&self, status: &Status) -> Status {
         let (state, mut status) = (self.state(), status.clone());
         let policy = self.policy(&state.cluster);
@@ -97,6 +98,16 @@ impl Fleet {
                     ..none
                 }),
             };
+        }
+        let is_final = |server: &ServerStatus| {
+            let is_placed = match state.groups.get(&server.name) {
+                Some(group) => group.is_placed(policy),
+                None => server.copies.is_none(),
+            };
+            is_placed && server.role == ServerRole::Member
+        };
+        if !status.servers.iter().all(is_final) {
+            status.mark_unfinished();
         }
         status
     }

@@ -98,6 +98,27 @@ async fn servers_come_and_go() {
 }
 
 #[tokio::test]
+async fn the_status_is_not_converged_once_a_change_is_accepted() {
+    let (_nodes, coordinator) = cluster(3).await;
+    coordinator.set_replicas(3).unwrap();
+    coordinator.remove_server(Some("kv-9")).unwrap_err();
+    assert_eq!(coordinator.status().state, ClusterState::Converged, "nothing has changed");
+
+    let (old_status, old_wish) = (coordinator.status(), coordinator.shared.wish.borrow().clone());
+    coordinator.set_replicas(2).unwrap();
+    assert_eq!(coordinator.status().state, ClusterState::Moving);
+    // As a round does that began before the change.
+    coordinator.shared.publish_status(Status::clone(&old_status), &old_wish);
+    assert_eq!(coordinator.status().state, ClusterState::Moving);
+    let status = status_with(&coordinator, |it| it.state == ClusterState::Converged).await;
+    assert_eq!(status.servers.iter().filter(|it| it.role == ServerRole::Member).count(), 2);
+
+    coordinator.add_hash_tags();
+    assert_eq!(coordinator.status().state, ClusterState::Moving);
+    settled(&coordinator).await;
+}
+
+#[tokio::test]
 async fn nothing_is_written_once_converged() {
     let (nodes, coordinator) = cluster(2).await;
     let before = nodes.world().nodes.clone();

@@ -8,6 +8,10 @@ use super::*;
 use crate::kubernetes::servers::Place;
 
 fn told(status: &Value) -> Status {
+    told_at(None, status)
+}
+
+fn told_at(generation: Option<i64>, status: &Value) -> Status {
     let incarnations = ["0".repeat(32), "1".repeat(32)];
     let members = [("kv-0", &*incarnations[0]), ("kv-1", &*incarnations[1])];
     let document = RingDocument::bootstrap(&"a".repeat(32), ring::Placement::Classic, 4, members);
@@ -18,7 +22,8 @@ fn told(status: &Value) -> Status {
         (format!("kv-{n}"), Place { addresses, is_serving: true })
     };
     let servers: BTreeMap<String, Place> = [0, 1, 2].map(place).into();
-    let object = DynamicObject::new("kv", &api_resource()).data(json!({ "status": status }));
+    let mut object = DynamicObject::new("kv", &api_resource()).data(json!({ "status": status }));
+    object.metadata.generation = generation;
     let addresses = servers.iter().map(|(name, place)| (name.clone(), place.addresses.clone()));
     let membership =
         Membership { generation: 1, document: document.clone(), servers: addresses.collect() };
@@ -59,6 +64,14 @@ fn the_state_is_that_of_the_conditions() {
     check(&[starting], ClusterState::Bootstrapping, &["Bootstrapping"]);
     let away = condition("Available", "False", "ServersUnavailable", "kv-0 does not answer");
     check(&[away, as_specified], ClusterState::Blocked, &["kv-0 does not answer"]);
+}
+
+#[test]
+fn the_status_of_an_older_spec_is_not_converged() {
+    let available = condition("Available", "True", "AllArcsServed", "");
+    let status = json!({ "observedGeneration": 4, "conditions": [available] });
+    assert_eq!(told_at(Some(4), &status).state, ClusterState::Converged);
+    assert_eq!(told_at(Some(5), &status).state, ClusterState::Moving);
 }
 
 trait MapToOwned {
