@@ -89,6 +89,10 @@ impl ClusterClient {
             });
         }
         Err(match serde_json::from_slice::<Problem>(&body) {
+            Ok(problem) if status.as_u16() == 401 => Failure::other(format!(
+                "{}: {}; give the file with the cluster's password as --password-file",
+                self.base, problem.title
+            )),
             Ok(problem) if status.as_u16() == 503 => Failure::unavailable(problem),
             Ok(problem) => Failure::other(problem),
             Err(_) => Failure::other(format!("{}{path} answered {status}", self.base)),

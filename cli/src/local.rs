@@ -5,6 +5,7 @@ mod data_dir;
 mod fleet;
 mod http;
 mod keeper;
+mod limits;
 mod log_file;
 mod part;
 mod ports;
@@ -12,6 +13,7 @@ mod process;
 mod ready;
 mod role;
 mod scheduling;
+mod secrets;
 mod settings;
 mod supervisor;
 
@@ -28,9 +30,11 @@ use shell::rng::{OsRng, Rng};
 use self::cluster_file::{ServerEntry, check_hosts};
 use self::data_dir::DataDir;
 use self::keeper::Place;
+use self::limits::Limits;
 use self::part::Processors;
 use self::ports::PublicPort;
 pub(crate) use self::ports::free_ports;
+use self::secrets::Secrets;
 use self::settings::Settings;
 use self::supervisor::Surroundings;
 use crate::bars::Console;
@@ -55,9 +59,19 @@ pub(crate) struct LocalArgs {
     /// Port for HTTP [default: 5000, or as before]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
-    /// Address of both ports, for trusted networks only: there is no password
+    /// Address of both ports, for trusted networks only: there is no TLS
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     bind: IpAddr,
+    /// File with the password for clients, read at each login [default: none, or as before]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    password_file: Option<PathBuf>,
+    /// Stop asking for the password of an earlier start
+    #[arg(long, conflicts_with = "password_file")]
+    no_password: bool,
+    /// File with the token that the parts of the cluster show each other [default: with a password,
+    /// a random one in DIR/cluster.token]
+    #[arg(long, value_name = "FILE", value_parser = absolute)]
+    token_file: Option<PathBuf>,
     /// When writes are synced: always (before their answer) or everysec [default: always, or as
     /// before]
     #[arg(long, value_enum, hide_possible_values = true)]
@@ -86,6 +100,8 @@ pub(crate) struct LocalArgs {
     /// they are paused [default: true, or as before]
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     leases: Option<bool>,
+    #[command(flatten)]
+    limits: Limits,
     /// Make a new cluster without hash tags, as the first release did. For tests of such clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
@@ -105,6 +121,7 @@ Examples:
   ringkv local --copies 3                          no server is lost with one process or disk
   ringkv local --resp-port 7379 --http-port 7500   beside a Redis, or another cluster
   ringkv local --durability everysec               faster writes; a power cut costs up to a second
+  ringkv local --password-file password.txt        clients need AUTH, here and at later starts
 
 Ctrl-C stops it. RUST_LOG=info or debug says more.";
 
@@ -123,6 +140,11 @@ fn rate(text: &str) -> Result<u64, String> {
         Ok(_) => Err(format!("give {MIN_RATE} at least, or 0 for no bound")),
         Err(error) => Err(format!("{error}")),
     }
+}
+
+/// A later start may have another working directory. Links stay, as they may be redirected.
+fn absolute(text: &str) -> std::io::Result<PathBuf> {
+    std::path::absolute(text)
 }
 
 pub(crate) fn copies(text: &str) -> Result<u16, String> {
@@ -180,6 +202,8 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     http.demand(wait, &console)?;
     let servers = cluster.servers.iter().flat_map(ServerEntry::all_ports);
     ports::settle(&servers.collect::<Vec<u16>>(), wait);
+    let (password_file, token_file) = (cluster.password_file.clone(), args.token_file.clone());
+    let secrets = Secrets::open(password_file, token_file, data.token())?;
     data.store(&cluster).map_err(Failure::storage)?;
 
     scheduling::take_turns();
@@ -187,11 +211,13 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
         true => Place::Apart,
         false => Place::Together(Processors::new(scheduling::router_threads())),
     };
+    let max_clients = cluster.limits.max_clients.map_or(MAX_CLIENTS, |n| n as usize);
     let surroundings = Surroundings {
         public: http.address,
         coordinator_port: args.coordinator_port,
         reached_at: args.reached_at,
-        clients_max: open_files::at_most(MAX_CLIENTS, Purpose::Clients),
+        clients_max: open_files::at_most(max_clients, Purpose::Clients),
+        secrets,
         place,
         hash_tags: !args.without_hash_tags,
         replace_after: Duration::from_secs(args.replace_after.into()),

@@ -108,7 +108,7 @@ pub(crate) async fn run(
     let Opened { identity, store, clock, decisions, lock: _lock, copy, routes } = opened;
     let ControlParts { config, http, peer, requests, mut registry, clients } = parts;
     let token = config.access.token;
-    let ring = Arc::new(RingReader::new(config.addresses.ring_source));
+    let ring = Arc::new(RingReader::new(config.addresses.ring_source, token.as_ref()));
     let read_ring = Arc::new(Notify::new());
     let (peers, known_peers) = watch::channel(Peers::default());
     if let Some(copy) = &copy {

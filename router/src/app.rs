@@ -181,7 +181,7 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             let address = address_of(url).with_context(|| {
                 format!("the coordinator's URL: {url:?} is not of the form http://host:port")
             })?;
-            let client = NodeClient::new(MEMBERSHIP_WAIT);
+            let client = NodeClient::new(MEMBERSHIP_WAIT).with_token(config.access.token.as_ref());
             let administration = Administration::Coordinator(format!("http://{address}"));
             Ok((MembershipSource::Coordinator(client, address), administration))
         }

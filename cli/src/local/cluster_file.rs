@@ -3,11 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Display, Formatter};
+use std::path::PathBuf;
 
 use handoff::ClusterId;
 use ring::Placement;
 use serde::{Deserialize, Serialize};
 
+use super::limits::Limits;
 use crate::options::Durability;
 
 /// The version of the JSON form.
@@ -29,6 +31,11 @@ pub(super) struct ClusterFile {
     pub(super) copies: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
+    #[serde(flatten)]
+    pub(super) limits: Limits,
+    /// Kept, so that a start without the option does not open the cluster to everyone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) password_file: Option<PathBuf>,
     /// The servers that shall be in the ring, as of the last accepted change. The ring document
     /// follows it as soon as the servers can.
     pub(super) wanted: Vec<String>,
@@ -221,8 +228,16 @@ impl ClusterFile {
 
 /// What else lies in DIR, or has a log in DIR/logs; in lower case, as some file systems take no
 /// notice of case.
-const OTHER_FILES: [&str; 7] =
-    ["lock", "logs", "cluster.json", "cluster.new", "ring.json", "ring.next", "router"];
+const OTHER_FILES: [&str; 8] = [
+    "lock",
+    "logs",
+    "cluster.json",
+    "cluster.new",
+    "cluster.token",
+    "ring.json",
+    "ring.next",
+    "router",
+];
 /// So that the names of its directory and its logs are short enough for any file system.
 const MAX_NAME_BYTES: usize = 128;
 

@@ -84,6 +84,11 @@ impl DataDir {
         self.root.join("ring.json")
     }
 
+    /// The generated token of a cluster with a password.
+    pub(super) fn token(&self) -> PathBuf {
+        self.root.join("cluster.token")
+    }
+
     /// Reads cluster.json, if there is one. Without it there is no cluster yet, and what is older
     /// than it is somebody's.
     pub(super) fn load(&self) -> anyhow::Result<Option<ClusterFile>> {

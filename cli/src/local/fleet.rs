@@ -22,6 +22,7 @@ use super::data_dir::DataDir;
 use super::keeper::{Keeper, Place};
 use super::ports;
 use super::role::Role;
+use super::secrets::Secrets;
 use crate::bars::Console;
 
 /// How long a server may take to end before its process is killed.
@@ -37,6 +38,7 @@ pub(super) struct Meeting {
     pub(super) reached_at: IpAddr,
     /// Where the coordinator answers.
     pub(super) coordinator_url: String,
+    pub(super) secrets: Secrets,
 }
 
 /// All servers that run.
@@ -249,7 +251,8 @@ impl Fleet {
         let data = ["--data".into(), self.data.copy(copy).into_os_string()];
         let more = ["--durability", cluster.durability.as_str()];
         let words = words.into_iter().chain(places).chain(more).map(OsString::from);
-        words.chain(data).collect()
+        let limits = cluster.limits.node_options().map(OsString::from);
+        words.chain(data).chain(limits).chain(self.meeting.secrets.options()).collect()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

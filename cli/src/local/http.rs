@@ -9,10 +9,10 @@ use axum::body::Bytes;
 use axum::extract::rejection::{BytesRejection, QueryRejection};
 use axum::extract::{Query, Request, State};
 use axum::http::{StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use node_api::{Accepted, Membership, Problem};
+use node_api::{Accepted, Membership, Problem, Secret};
 use rebalance::{Change, ChangeError, Coordinator, Preview, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -39,8 +39,8 @@ pub(super) struct Api {
 /// A JSON answer, or a problem.
 type Answer<T> = Result<(StatusCode, Json<T>), Refusal>;
 
-/// Every path of the coordinator.
-pub(super) fn routes(api: Api) -> Router {
+/// Every path of the coordinator. All of them require the token, if there is one.
+pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
     Router::new()
         .route("/status", get(status))
         .route("/add-server", post(add_server))
@@ -63,7 +63,23 @@ pub(super) fn routes(api: Api) -> Router {
             Refusal::new(405, "method not allowed", "GET reads /status and /plan; POST changes")
         })
         .layer(from_fn(check_origin))
+        .layer(from_fn_with_state(token, check_token))
         .with_state(api)
+}
+
+async fn check_token(
+    State(token): State<Option<Secret>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let header = request.headers().get(header::AUTHORIZATION);
+    let given = header.and_then(|value| node_api::bearer(value.as_bytes()));
+    if token.is_none_or(|token| given.is_some_and(|given| token.is(given))) {
+        return next.run(request).await;
+    }
+    let detail = "this port is for the cluster's own processes; use the router's HTTP port";
+    let refusal = Refusal::new(401, "token required", detail);
+    ([(header::WWW_AUTHENTICATE, "Bearer")], refusal).into_response()
 }
 
 async fn check_origin(request: Request, next: Next) -> Result<Response, Refusal> {

@@ -9,7 +9,13 @@ use crate::options::DEFAULT_URL;
 use crate::{copy_news, figures};
 
 /// The announcement: addresses, and commands to try.
-pub(super) fn text(status: &Status, data: &Path, resp: SocketAddr, http: SocketAddr) -> String {
+pub(super) fn text(
+    status: &Status,
+    data: &Path,
+    resp: SocketAddr,
+    http: SocketAddr,
+    password_file: Option<&Path>,
+) -> String {
     let servers = status.servers.len();
     let mut text = format!(
         "ringkv is ready: {}, data in {}\n",
@@ -23,9 +29,13 @@ pub(super) fn text(status: &Status, data: &Path, resp: SocketAddr, http: SocketA
         let copies = server.copies.as_ref().map(|it| format!("  {}", copy_news::text(it)));
         text.push_str(&format!("  {:<13}  {address}{}\n", server.name, copies.unwrap_or_default()));
     }
+    // redis-cli and curl then prompt for the password.
+    let (askpass, user, file) = password_file.map_or_else(Default::default, |file| {
+        (" --askpass", " -u default", format!(" --password-file {}", file.display()))
+    });
     text.push_str(&format!(
-        "try:\n  redis-cli -p {} set greeting hello\n  curl -X POST {}:{}/add-server\n  \
-         ringkv status{}\n",
+        "try:\n  redis-cli -p {}{askpass} set greeting hello\n  \
+         curl{user} -X POST {}:{}/add-server\n  ringkv status{}{file}\n",
         local(resp),
         host(http),
         local(http),
@@ -110,7 +120,7 @@ mod tests {
         let address = |text: &str| text.parse().expect("an address");
         let (resp, http) = (address("127.0.0.1:6379"), address("0.0.0.0:5000"));
         assert_eq!(
-            text(&status(), Path::new("/data"), resp, http),
+            text(&status(), Path::new("/data"), resp, http, None),
             "\
 ringkv is ready: 2 servers, data in /data
   Redis clients  127.0.0.1:6379
@@ -123,8 +133,10 @@ try:
   ringkv status
 "
         );
-        let elsewhere = text(&status(), Path::new("/data"), resp, address("10.0.0.1:7500"));
+        let elsewhere = text(&status(), Path::new("/data"), resp, address("10.0.0.1:7500"), None);
         assert!(elsewhere.ends_with("ringkv status --url http://10.0.0.1:7500\n"), "{elsewhere}");
+        let locked = text(&status(), Path::new("/data"), resp, http, Some(Path::new("/pw")));
+        assert!(locked.ends_with("ringkv status --password-file /pw\n"), "{locked}");
         assert_eq!(reachable(address("[::]:1")), address("[::1]:1"));
     }
 

@@ -44,6 +44,8 @@ fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         copies: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
+        limits: args.limits,
+        password_file: args.password_file.clone(),
         wanted: first_names(args.nodes.unwrap_or(DEFAULT_NODES)),
         servers: Vec::new(),
     }
@@ -67,6 +69,7 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
             stored.placement, stored.virtual_nodes
         ));
     }
+    let password_file = args.password_file.clone().or_else(|| stored.password_file.clone());
     let cluster = ClusterFile {
         resp_port: args.resp_port.unwrap_or(stored.resp_port),
         http_port: args.http_port.unwrap_or(stored.http_port),
@@ -77,6 +80,8 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
             .filter(|rate| *rate > 0),
         copies: args.copies.unwrap_or(stored.copies),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
+        limits: args.limits.or(stored.limits),
+        password_file: password_file.filter(|_| !args.no_password),
         ..stored
     };
     Settings { cluster, new: false, notes }
@@ -137,6 +142,17 @@ mod tests {
         let [nodes, ring] = &settings.notes[..] else { panic!("{:?}", settings.notes) };
         assert!(nodes.contains("`ringkv scale 2`"), "{nodes}");
         assert!(ring.contains("Balanced placement and 100 virtual nodes"), "{ring}");
+    }
+
+    #[test]
+    fn limits_and_the_password_are_kept_until_they_are_changed() {
+        let made = check("--cache-bytes 7 --max-value-bytes 8 --password-file pw", None).cluster;
+        let json = serde_json::to_vec(&made).expect("JSON");
+        let kept = check("--max-value-bytes 9", ClusterFile::from_json(&json).ok()).cluster;
+        assert!(kept.limits.node_options().eq(["--max-value-bytes=9", "--cache-bytes=7"]));
+        assert!(kept.limits.router_options().eq(["--max-value-bytes=9"]));
+        assert!(kept.password_file.as_ref().is_some_and(|path| path.is_absolute()));
+        assert_eq!(check("--no-password", Some(kept)).cluster.password_file, None);
     }
 
     #[test]

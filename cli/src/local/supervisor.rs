@@ -19,7 +19,9 @@ use super::data_dir::DataDir;
 use super::fleet::{Fleet, Meeting};
 use super::http::{self, Api};
 use super::keeper::{Keeper, Place};
+use super::limits::Limits;
 use super::role::Role;
+use super::secrets::Secrets;
 use super::{ready, scheduling};
 use crate::bars::{Console, ProgressView};
 use crate::cluster_client::ClusterClient;
@@ -44,6 +46,7 @@ pub(super) struct Surroundings {
     pub(super) reached_at: IpAddr,
     /// Redis clients at a time.
     pub(super) clients_max: usize,
+    pub(super) secrets: Secrets,
     /// Where the router and the servers run.
     pub(super) place: Place,
     /// Whether a new cluster gets them.
@@ -64,6 +67,7 @@ pub(super) async fn run(
         coordinator_port,
         reached_at,
         clients_max,
+        secrets,
         place,
         hash_tags,
         replace_after,
@@ -76,10 +80,13 @@ pub(super) async fn run(
     let coordinator_url = format!("http://{}", SocketAddr::new(reached_at, address.port()));
 
     let store = FileRingStore::new(data.ring_document());
-    let config = CoordinatorConfig { hash_tags, ..coordinator_config(&cluster) };
+    let token = secrets.token().cloned();
+    let config =
+        CoordinatorConfig { hash_tags, token: token.clone(), ..coordinator_config(&cluster) };
     let wanted = cluster.wanted.clone();
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
-    let meeting = Meeting { reached_at, coordinator_url: coordinator_url.clone() };
+    let meeting = Meeting { reached_at, coordinator_url, secrets };
+    let arguments = router_arguments(resp, public, &meeting, clients_max, cluster.limits);
     let fleet =
         Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone(), replace_after));
     let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
@@ -90,14 +97,10 @@ pub(super) async fn run(
     let mut signals = Shutdown::listen(false).context("listen for signals")?;
 
     let api = Api { coordinator: coordinator.clone(), fleet: Arc::clone(&fleet) };
-    let http = tokio::spawn(async move { axum::serve(listener, http::routes(api)).await });
+    let http = tokio::spawn(async move { axum::serve(listener, http::routes(api, token)).await });
     fleet.start_known()?;
-    let arguments = router_arguments(resp, public, &coordinator_url, clients_max);
-    let role = Role {
-        name: "router".to_owned(),
-        log: fleet.data().log("router"),
-        console: console.clone(),
-    };
+    let (name, log) = ("router".to_owned(), fleet.data().log("router"));
+    let role = Role { name, log, console: console.clone() };
     let router = Keeper::start(role, place, Box::new(move || Ok(arguments.clone())));
 
     let mut tasks = JoinSet::new();
@@ -149,14 +152,17 @@ fn resume_change(coordinator: &Coordinator, wanted: &[String]) -> Result<(), Fai
 fn router_arguments(
     resp: SocketAddr,
     http: SocketAddr,
-    coordinator_url: &str,
+    meeting: &Meeting,
     clients_max: usize,
+    limits: Limits,
 ) -> Vec<OsString> {
+    let Meeting { coordinator_url, secrets, .. } = meeting;
     let (resp, http) = (resp.to_string(), http.to_string());
     let (threads, clients) = (scheduling::router_threads().to_string(), clients_max.to_string());
     let places = ["router", "--resp", &resp, "--http", &http, "--coordinator", coordinator_url];
     let more = ["--threads", &threads, "--max-clients", &clients, "--exit-with-stdin"];
-    places.into_iter().chain(more).map(OsString::from).collect()
+    let words = places.into_iter().chain(more).map(OsString::from);
+    words.chain(limits.router_options().map(OsString::from)).chain(secrets.options()).collect()
 }
 
 /// Says once that the cluster serves, and until then what is waited for.
@@ -174,7 +180,8 @@ async fn announce(
         let status = fleet.with_copies(&coordinator.status());
         let router_ready = router.is_ok("/readyz").await;
         if router_ready && is_serving(&status) {
-            Console::print(&ready::text(&status, fleet.data().root(), resp, http));
+            let (data, password) = (fleet.data().root(), fleet.cluster().password_file);
+            Console::print(&ready::text(&status, data, resp, http, password.as_deref()));
             return Ok(());
         }
         if clock.monotonic().saturating_sub(told) >= PATIENCE {

@@ -6,6 +6,7 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 mod committed;
+mod local;
 mod released;
 mod signals;
 mod usage;

@@ -54,7 +54,7 @@ mod tests {
     async fn a_node_that_is_admitted_reads_until_it_has_the_document() {
         let (ownership, mut mailbox) = Ownership::new();
         mailbox.admission.send_replace(Admission::Admitted);
-        let nowhere = Arc::new(RingReader::new(RingSource::Coordinator("no address".into())));
+        let nowhere = Arc::new(RingReader::new(RingSource::Coordinator("no address".into()), None));
         let (_drain, token) = shell::drain::channel();
         tokio::spawn(run(ownership, nowhere, Arc::default(), token));
         for _ in 0..2 {

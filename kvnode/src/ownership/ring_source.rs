@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node_api::NodeClient;
+use node_api::{NodeClient, Secret};
 use ring::RingDocument;
 
 #[cfg(feature = "kubernetes")]
@@ -37,10 +37,10 @@ pub(crate) struct RingReader {
 }
 
 impl RingReader {
-    pub(crate) fn new(source: RingSource) -> Self {
+    pub(crate) fn new(source: RingSource, token: Option<&Secret>) -> Self {
         Self {
             source,
-            coordinator: NodeClient::new(TIMEOUT),
+            coordinator: NodeClient::new(TIMEOUT).with_token(token),
             #[cfg(feature = "kubernetes")]
             kubernetes: crd::api::LazyClient::default(),
         }

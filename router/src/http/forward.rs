@@ -46,7 +46,7 @@ async fn forward(
 ) -> Result<Response, HttpError> {
     match &api.0.administration {
         Administration::Coordinator(coordinator) => {
-            ask(coordinator, method, &uri, body).await.map(relay)
+            ask(&api, coordinator, method, &uri, body).await.map(relay)
         }
         #[cfg(feature = "kubernetes")]
         Administration::Kubernetes { cluster, facts } => {
@@ -61,7 +61,7 @@ async fn forward(
 async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
     let status = match &api.0.administration {
         Administration::Coordinator(coordinator) => {
-            let answer = ask(coordinator, Method::GET, &uri, Bytes::new()).await?;
+            let answer = ask(&api, coordinator, Method::GET, &uri, Bytes::new()).await?;
             if answer.status() != StatusCode::OK {
                 return Ok(relay(answer));
             }
@@ -89,6 +89,7 @@ async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError>
 }
 
 async fn ask(
+    api: &Api,
     coordinator: &str,
     method: Method,
     uri: &Uri,
@@ -96,7 +97,10 @@ async fn ask(
 ) -> Result<Response<Bytes>, HttpError> {
     let path = uri.path_and_query().map_or("/", |path| path.as_str());
     let is_change = method == Method::POST;
-    let client = HttpClient::new(CONNECT_WAIT);
+    let mut client = HttpClient::new(CONNECT_WAIT);
+    if let Some(token) = &api.0.access.token {
+        client = client.with_bearer(token);
+    }
     let answer = client.send(method, &format!("{coordinator}{path}"), body, WAIT).await;
     answer.map_err(|cause| {
         let mut detail = format!(

@@ -26,7 +26,8 @@ impl Fleet {
 
     /// Asks a copy how it stands, as long as it is one of several.
     pub(super) async fn ask(self: Arc<Self>, copy: Copy) {
-        let (client, mut rosters) = (NodeClient::new(MAX_SILENCE), self.rosters.subscribe());
+        let client = NodeClient::new(MAX_SILENCE).with_token(self.meeting.secrets.token());
+        let mut rosters = self.rosters.subscribe();
         let mut known = None;
         while let Some(question) = self.question(&copy) {
             let outdated = async {

@@ -16,6 +16,7 @@ use crate::local::cluster_file::ClusterFile;
 use crate::local::data_dir::DataDir;
 use crate::local::fleet::{Fleet, Meeting};
 use crate::local::keeper::Place;
+use crate::local::secrets::Secrets;
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -32,7 +33,8 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let store = FileRingStore::new(data.ring_document());
         let config = CoordinatorConfig::new(ClusterId(7), cluster.wanted.clone());
         let reached_at = Ipv4Addr::LOCALHOST.into();
-        let meeting = Meeting { reached_at, coordinator_url: String::new() };
+        let meeting =
+            Meeting { reached_at, coordinator_url: String::new(), secrets: Secrets::default() };
         let fleet =
             Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart, PATIENCE));
         let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
@@ -41,7 +43,7 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let api = Api { coordinator, fleet: Arc::clone(&fleet) };
-        tokio::spawn(async move { axum::serve(listener, routes(api)).await });
+        tokio::spawn(async move { axum::serve(listener, routes(api, None)).await });
         let client = ClusterClient::new(&format!("http://{address}"))?;
         for (method, path, body, status, says) in requests {
             let method: Method = method.parse().expect("a method");

@@ -1,0 +1,157 @@
+//! `ringkv local` with a password and limits, in each of its modes.
+
+use std::fs::{self, File};
+use std::os::unix::fs::PermissionsExt as _;
+use std::process::Command;
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::Value;
+use tempfile::TempDir;
+
+use crate::{Running, command, exchange, free_port, http, until};
+
+const PASSWORD: &str = "open-sesame";
+
+/// A cluster that runs from a link to the program, so that a test can replace the file.
+struct Cluster {
+    process: Running,
+    resp: u16,
+    http: u16,
+    coordinator: u16,
+    dir: TempDir,
+}
+
+impl Cluster {
+    fn start(options: &str) -> Self {
+        let dir = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a directory");
+        let program = dir.path().join("ringkv");
+        fs::hard_link(env!("CARGO_BIN_EXE_ringkv"), &program).expect("linked");
+        let password = format!("\u{feff}{PASSWORD}\r\n");
+        fs::write(dir.path().join("password"), password).expect("written");
+        let [resp, http, coordinator] = [(); 3].map(|()| free_port());
+        let arguments = format!(
+            "local --data data --password-file password --resp-port {resp} --http-port {http} \
+             --coordinator-port {coordinator} --durability everysec --disk-reserve-bytes 4096 \
+             --cache-bytes 1000000 --max-value-bytes 100 --max-clients 50 {options}"
+        );
+        let output = File::create(dir.path().join("output")).expect("a file");
+        let child = Command::new(program)
+            .args(arguments.split_whitespace())
+            .current_dir(dir.path())
+            .stdout(output.try_clone().expect("shared"))
+            .stderr(output)
+            .spawn();
+        let cluster = Self { process: Running(child.expect("runs")), resp, http, coordinator, dir };
+        until("it is ready", || cluster.read("output").contains("ringkv is ready"));
+        cluster
+    }
+
+    fn read(&self, file: &str) -> String {
+        fs::read_to_string(self.dir.path().join(file)).expect(file)
+    }
+
+    /// Runs a subcommand with the password, and returns what it prints.
+    fn run(&self, arguments: &str) -> String {
+        let url = format!("--url http://127.0.0.1:{} --password-file password", self.http);
+        let mut command = command(&format!("{arguments} {url}"));
+        let output = command.current_dir(self.dir.path()).output().expect("runs");
+        assert!(output.status.success(), "{arguments}: {output:?}");
+        String::from_utf8(output.stdout).expect("UTF-8")
+    }
+
+    fn status(&self) -> Value {
+        serde_json::from_str(&self.run("status --json")).expect("JSON")
+    }
+
+    /// The servers as of the first status that says `converged`.
+    fn converged(&self) -> Vec<Value> {
+        let mut status = Value::Null;
+        until("it has converged", || {
+            status = self.status();
+            status["state"] == "converged"
+        });
+        status["servers"].as_array().expect("servers").clone()
+    }
+
+    /// The replies to commands of a client that has logged in.
+    fn ask(&self, commands: &str) -> String {
+        let request = format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n");
+        let replies = exchange(self.resp, &request).expect("replies");
+        let inner = replies.strip_prefix("+OK\r\n").and_then(|rest| rest.strip_suffix("+OK\r\n"));
+        inner.expect(&replies).to_owned()
+    }
+
+    /// Checks that no port serves a client without the password.
+    fn check_locked(&self) {
+        let file: Value = serde_json::from_str(&self.read("data/cluster.json")).expect("JSON");
+        let server = &file["servers"][0];
+        let replica = &server["group"]["copies"]["kv-0"];
+        let ports = if replica.is_object() { replica } else { &server["ports"] };
+        let port = |name: &str| ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name);
+        for port in [self.resp, port("resp")] {
+            let reply = exchange(port, "GET a\r\nQUIT\r\n").expect("a reply");
+            assert!(reply.starts_with("-NOAUTH"), "{reply}");
+        }
+        for (port, method, path) in [
+            (self.http, "GET", "/kv/a"),
+            (self.http, "POST", "/add-server"),
+            (self.coordinator, "POST", "/add-server"),
+            (self.coordinator, "GET", "/membership"),
+            (port("http"), "GET", "/admin/v1/state"),
+        ] {
+            let reply = http(port, method, path).expect("a reply");
+            assert!(reply.starts_with("HTTP/1.1 401 "), "{path}: {reply}");
+        }
+    }
+
+    fn stop(mut self) {
+        kill_process(Pid::from_child(&self.process.0), Signal::TERM).expect("it runs");
+        assert!(self.process.0.wait().expect("a child").success());
+        let (output, token) = (self.read("output"), self.read("data/cluster.token"));
+        assert!(!output.contains("starting it again"), "{output}");
+        assert!(!output.contains(PASSWORD) && !output.contains(token.trim()), "{output}");
+    }
+}
+
+#[test]
+fn one_process_has_its_password_and_limits_and_converges_at_the_new_size() {
+    let cluster = Cluster::start("--nodes 1");
+    cluster.check_locked();
+    assert_eq!(cluster.ask("SET a 1\r\nWAIT 1 0\r\nREADONLY"), "+OK\r\n:0\r\n+OK\r\n");
+    assert!(cluster.ask("SETRANGE a 100 x").starts_with("-ERR string exceeds"));
+    assert!(cluster.ask("INFO").contains("\r\nmaxclients:50\r\n"));
+    let metadata = |file: &str| fs::metadata(cluster.dir.path().join(file)).expect(file);
+    assert_eq!(metadata("data/kv-0/store/engine/RESERVE").len(), 4_096);
+    assert_eq!(metadata("data/cluster.token").permissions().mode() & 0o777, 0o600);
+    for size in [2, 1] {
+        cluster.run(&format!("scale {size} --no-wait"));
+        assert_eq!(cluster.converged().len(), size);
+    }
+    assert_eq!(cluster.ask("GET a"), "$1\r\n1\r\n");
+    cluster.stop();
+}
+
+#[test]
+fn replicas_start_with_the_password_after_the_program_was_replaced() {
+    let cluster = Cluster::start("--nodes 3 --apart --max-bytes-per-second 100000");
+    cluster.check_locked();
+    assert_eq!(cluster.ask("SET a 1"), "+OK\r\n");
+    let [new, program] = ["new", "ringkv"].map(|name| cluster.dir.path().join(name));
+    fs::write(&new, "not a program").expect("written");
+    fs::rename(new, program).expect("replaced");
+
+    // New replicas are started, and restart themselves once they have their snapshot.
+    cluster.run("copies 3 --no-wait");
+    for server in cluster.converged() {
+        let hosts = server["copies"]["hosts"].as_object().map(serde_json::Map::len);
+        assert_eq!(hosts, Some(3), "{server}");
+    }
+    cluster.check_locked();
+    until("the router knows of the followers", || cluster.ask("WAIT 1 0") == ":1\r\n");
+    assert_eq!(cluster.ask("INCR a\r\nWAIT 2 10"), ":2\r\n:1\r\n");
+
+    cluster.run("copies 1 --no-wait");
+    assert!(cluster.converged().iter().all(|server| server["copies"].is_null()));
+    assert_eq!(cluster.ask("INCR a\r\nWAIT 1 10"), ":3\r\n:0\r\n");
+    cluster.stop();
+}
