@@ -43,6 +43,7 @@ impl ServerConnection {
             cluster: cluster.as_bytes(),
             incarnation: incarnation.as_bytes(),
             token: token.map(Secret::reveal),
+            reads_resp3: true,
         };
         let reply = connection.ask(&hello.command()).await?;
         connection.welcome = Welcome::parse(&reply).ok_or_else(|| not_understood(&reply))?;

@@ -29,8 +29,8 @@ pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";
 /// is not applied.
 pub const BYE: &[u8] = b">1\r\n$3\r\nBYE\r\n";
 
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token]`: a router names the server that it
-/// means, and shows that it may talk to it.
+/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3]]`: a router names the server that
+/// it means, and shows that it may talk to it. An empty token stands for none.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
     /// The cluster, as in the ring document.
@@ -39,20 +39,30 @@ pub struct Hello<'a> {
     pub incarnation: &'a [u8],
     /// What servers with a token ask for.
     pub token: Option<&'a [u8]>,
+    /// Whether the router reads all RESP3 types. Older routers read only maps, and older servers
+    /// ignore the word.
+    pub reads_resp3: bool,
 }
 
 impl<'a> Hello<'a> {
     /// The command.
     pub fn command(&self) -> Command {
         let words = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
-        Command::new(&words.into_iter().chain(self.token).collect::<Vec<_>>())
+        let mut words = words.to_vec();
+        if self.reads_resp3 {
+            words.extend([self.token.unwrap_or_default(), b"RESP3"]);
+        } else {
+            words.extend(self.token);
+        }
+        Command::new(&words)
     }
 
     /// Reads the command; `None` for another version, and for who is no router.
     pub fn parse(command: &'a Command) -> Option<Self> {
         let is_known = command.arg(1) == Some(b"1") && command.arg_is(2, "ROUTER");
         let (cluster, incarnation) = command.arg(3).zip(command.arg(4)).filter(|_| is_known)?;
-        Some(Self { cluster, incarnation, token: command.arg(5) })
+        let token = command.arg(5).filter(|token| !token.is_empty());
+        Some(Self { cluster, incarnation, token, reads_resp3: command.arg_is(6, "RESP3") })
     }
 }
 

@@ -12,9 +12,18 @@ pub enum Protocol {
     Resp2,
     /// `HELLO 3`.
     Resp3,
-    /// RESP2 with the maps of RESP3: how servers answer routers, which know what their client
-    /// speaks.
+    /// RESP2 with the maps of RESP3: how servers answer routers that know no other RESP3 type.
     Resp2WithMaps,
+    /// RESP3 with the two nulls of RESP2: how servers answer routers. It loses nothing, so a router
+    /// can convert it to whichever protocol its client speaks.
+    Resp3WithResp2Nulls,
+}
+
+impl Protocol {
+    /// Whether it has sets, doubles, big numbers, booleans and verbatim strings.
+    const fn has_resp3_types(self) -> bool {
+        matches!(self, Self::Resp3 | Self::Resp3WithResp2Nulls)
+    }
 }
 
 /// `+OK`.
@@ -47,18 +56,12 @@ pub fn bulk(out: &mut BytesMut, value: &[u8]) {
 
 /// The absent value.
 pub fn null(out: &mut BytesMut, protocol: Protocol) {
-    out.extend_from_slice(match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => b"$-1\r\n",
-        Protocol::Resp3 => b"_\r\n",
-    });
+    out.extend_from_slice(if protocol == Protocol::Resp3 { b"_\r\n" } else { b"$-1\r\n" });
 }
 
 /// The absent array.
 pub fn null_array(out: &mut BytesMut, protocol: Protocol) {
-    out.extend_from_slice(match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => b"*-1\r\n",
-        Protocol::Resp3 => b"_\r\n",
-    });
+    out.extend_from_slice(if protocol == Protocol::Resp3 { b"_\r\n" } else { b"*-1\r\n" });
 }
 
 /// Start of an array of `count` values.
@@ -68,31 +71,47 @@ pub fn array_header(out: &mut BytesMut, count: usize) {
 
 /// Start of a map of `pairs` keys, each followed by its value.
 pub fn map_header(out: &mut BytesMut, protocol: Protocol, pairs: usize) {
-    match protocol {
-        Protocol::Resp2 => length(out, b'*', pairs.saturating_mul(2)),
-        Protocol::Resp3 | Protocol::Resp2WithMaps => length(out, b'%', pairs),
+    if protocol == Protocol::Resp2 {
+        length(out, b'*', pairs.saturating_mul(2));
+    } else {
+        length(out, b'%', pairs);
     }
 }
 
 /// Start of `count` values of a kind that is an array in RESP2.
 pub(crate) fn aggregate_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) {
-    match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => length(out, b'*', count),
-        Protocol::Resp3 => length(out, kind, count),
+    length(out, if protocol.has_resp3_types() { kind } else { b'*' }, count);
+}
+
+/// A double (`,`) or a big number (`(`), given as text; a bulk string in RESP2.
+pub(crate) fn number(out: &mut BytesMut, protocol: Protocol, kind: u8, text: &[u8]) {
+    if protocol.has_resp3_types() { line(out, kind, text) } else { bulk(out, text) }
+}
+
+/// A boolean; 1 or 0 in RESP2.
+pub(crate) fn boolean(out: &mut BytesMut, protocol: Protocol, value: bool) {
+    if protocol.has_resp3_types() {
+        line(out, b'#', if value { b"t" } else { b"f" });
+    } else {
+        integer(out, value.into());
     }
 }
 
 /// A text to be read by people; a bulk string in RESP2.
 pub fn verbatim(out: &mut BytesMut, protocol: Protocol, text: &str) {
-    match protocol {
-        Protocol::Resp2 | Protocol::Resp2WithMaps => bulk(out, text.as_bytes()),
-        Protocol::Resp3 => {
-            length(out, b'=', text.len() + 4);
-            out.extend_from_slice(b"txt:");
-            out.extend_from_slice(text.as_bytes());
-            out.extend_from_slice(b"\r\n");
-        }
+    verbatim_as(out, protocol, *b"txt", text.as_bytes());
+}
+
+/// A verbatim string of any format; a bulk string in RESP2.
+pub(crate) fn verbatim_as(out: &mut BytesMut, protocol: Protocol, format: [u8; 3], text: &[u8]) {
+    if !protocol.has_resp3_types() {
+        return bulk(out, text);
     }
+    length(out, b'=', text.len() + 4);
+    out.extend_from_slice(&format);
+    out.put_u8(b':');
+    out.extend_from_slice(text);
+    out.extend_from_slice(b"\r\n");
 }
 
 /// A command, its name first, as an array of bulk strings.

@@ -109,7 +109,9 @@ pub(crate) fn read_element(
     let scalar = |size| Some(Element { size, values: None });
     let Some((kind, rest)) = bytes.split_first() else { return Ok(None) };
     match kind {
-        b'+' | b'-' | b':' | b'_' => Ok(read_line(bytes, scanned)?.and_then(scalar)),
+        b'+' | b'-' | b':' | b'_' | b',' | b'(' | b'#' => {
+            Ok(read_line(bytes, scanned)?.and_then(scalar))
+        }
         b'$' | b'=' => {
             let Some((length, header_size)) = read_length(rest, *kind == b'$')? else {
                 return Ok(None);

@@ -18,9 +18,9 @@ pub enum Value {
     Error(Bytes),
     /// `:`
     Integer(i64),
-    /// `$`, or the text of `=`; `None` is the null of RESP2.
+    /// `$`; `None` is the null of RESP2.
     Bulk(Option<Bytes>),
-    /// `*` or `~`; `None` is the null array of RESP2.
+    /// `*`; `None` is the null array of RESP2.
     Array(Option<Vec<Value>>),
     /// `_`
     Null,
@@ -28,6 +28,16 @@ pub enum Value {
     Map(Vec<(Value, Value)>),
     /// `>`
     Push(Vec<Value>),
+    /// `~`, in the order received.
+    Set(Vec<Value>),
+    /// `=`: the three bytes that name the format, and the text.
+    Verbatim([u8; 3], Bytes),
+    /// `,`, as text.
+    Double(Bytes),
+    /// `(`, as text.
+    BigNumber(Bytes),
+    /// `#`
+    Boolean(bool),
 }
 
 impl Value {
@@ -37,6 +47,17 @@ impl Value {
         let mut rest = frame.clone();
         let value = parse_value(&mut rest, Limits::default().max_reply_depth)?;
         if rest.is_empty() { Ok(value) } else { Err(NOT_ONE) }
+    }
+
+    /// Whether a reply is well framed and consists of RESP2 types alone. Unlike [`Value::parse`],
+    /// this allocates nothing.
+    pub fn is_resp2(mut frame: &[u8]) -> bool {
+        while let [b'+' | b'-' | b':' | b'$' | b'*', ..] = frame
+            && let Ok(Some(element)) = read_element(frame, &mut 0)
+        {
+            frame = frame.get(element.size..).unwrap_or_default();
+        }
+        frame.is_empty()
     }
 
     /// Writes the value; what RESP2 lacks falls back as in [`encode`].
@@ -56,6 +77,14 @@ impl Value {
                 encode::aggregate_header(out, protocol, b'>', values.len());
                 values.iter().for_each(|value| value.encode(out, protocol));
             }
+            Self::Set(values) => {
+                encode::aggregate_header(out, protocol, b'~', values.len());
+                values.iter().for_each(|value| value.encode(out, protocol));
+            }
+            Self::Verbatim(format, text) => encode::verbatim_as(out, protocol, *format, text),
+            Self::Double(text) => encode::number(out, protocol, b',', text),
+            Self::BigNumber(text) => encode::number(out, protocol, b'(', text),
+            Self::Boolean(value) => encode::boolean(out, protocol, *value),
             Self::Map(pairs) => {
                 encode::map_header(out, protocol, pairs.len());
                 for (key, value) in pairs {
@@ -71,10 +100,10 @@ impl Value {
         matches!(self, Self::Null | Self::Bulk(None) | Self::Array(None))
     }
 
-    /// The bytes of a string, simple or bulk.
+    /// The bytes of a string: simple, bulk or verbatim.
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
-            Self::Simple(text) | Self::Bulk(Some(text)) => Some(text),
+            Self::Simple(text) | Self::Bulk(Some(text)) | Self::Verbatim(_, text) => Some(text),
             _ => None,
         }
     }
@@ -84,10 +113,10 @@ impl Value {
         if let Self::Integer(value) = self { Some(*value) } else { None }
     }
 
-    /// The elements of an array or a push.
+    /// The elements of an array, a set or a push.
     pub fn as_slice(&self) -> Option<&[Value]> {
         match self {
-            Self::Array(Some(values)) | Self::Push(values) => Some(values),
+            Self::Array(Some(values)) | Self::Set(values) | Self::Push(values) => Some(values),
             _ => None,
         }
     }
@@ -107,7 +136,11 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
         return pairs.collect::<Result<_, _>>().map(Value::Map);
     }
     let values = (0..count).map(next).collect::<Result<_, _>>()?;
-    Ok(if kind == b'>' { Value::Push(values) } else { Value::Array(Some(values)) })
+    Ok(match kind {
+        b'>' => Value::Push(values),
+        b'~' => Value::Set(values),
+        _ => Value::Array(Some(values)),
+    })
 }
 
 /// `element` is one whole scalar.
@@ -122,10 +155,19 @@ fn parse_scalar(kind: u8, element: &Bytes) -> Result<Value, ProtocolError> {
             number.map(Value::Integer).ok_or_else(|| invalid("integer"))
         }
         b'$' => Ok(Value::Bulk(bulk_payload(element))),
-        b'=' => match bulk_payload(element) {
-            // Three bytes name the format, as `txt`.
-            Some(text) if text.get(3) == Some(&b':') => Ok(Value::Bulk(Some(text.slice(4..)))),
-            _ => Err(invalid("verbatim string")),
+        b'=' => {
+            let payload = bulk_payload(element).unwrap_or_default();
+            match *payload {
+                [a, b, c, b':', ..] => Ok(Value::Verbatim([a, b, c], payload.slice(4..))),
+                _ => Err(invalid("verbatim string")),
+            }
+        }
+        b',' => Ok(Value::Double(line())),
+        b'(' => Ok(Value::BigNumber(line())),
+        b'#' => match *line() {
+            [b't'] => Ok(Value::Boolean(true)),
+            [b'f'] => Ok(Value::Boolean(false)),
+            _ => Err(invalid("boolean")),
         },
         b'*' => Ok(Value::Array(None)),
         _ if line().is_empty() => Ok(Value::Null),

@@ -18,6 +18,8 @@ pub(crate) struct Session {
     pub(crate) client: ClientSession,
     /// The client is a router: what cannot run now is refused, not held.
     pub(crate) is_router: bool,
+    /// How replies are encoded if it is one.
+    router_protocol: Protocol,
     /// Points that this router's commands are refused on until it resumes them.
     marks: RangeSet,
     /// A time by which all commands read so far had arrived; noted only without a lease.
@@ -26,11 +28,17 @@ pub(crate) struct Session {
 
 impl Session {
     pub(crate) fn new(client: ClientSession) -> Self {
-        Self { client, is_router: false, marks: RangeSet::default(), arrived: Cell::new(None) }
+        Self {
+            client,
+            is_router: false,
+            router_protocol: Protocol::Resp2WithMaps,
+            marks: RangeSet::default(),
+            arrived: Cell::new(None),
+        }
     }
 
     pub(crate) const fn protocol(&self) -> Protocol {
-        if self.is_router { Protocol::Resp2WithMaps } else { self.client.protocol() }
+        if self.is_router { self.router_protocol } else { self.client.protocol() }
     }
 
     /// Whether the client's password is still to come.
@@ -39,9 +47,11 @@ impl Session {
     }
 
     /// The client has shown that it is a router of this cluster.
-    pub(crate) fn greet_router(&mut self) {
+    pub(crate) fn greet_router(&mut self, reads_resp3: bool) {
         self.client.unlock();
         self.is_router = true;
+        self.router_protocol =
+            if reads_resp3 { Protocol::Resp3WithResp2Nulls } else { Protocol::Resp2WithMaps };
     }
 
     /// Answers a command of kind `Connection`; passwords are checked by `check`.

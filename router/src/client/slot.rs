@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use memchr::memmem;
 use node_api::router_protocol::{in_database, parse_in, routing_key};
 use resp::redis::Session;
 use resp::{Command, Protocol, Value};
@@ -242,13 +241,12 @@ impl Slot {
     }
 }
 
-/// Servers answer with the nulls of RESP2 and the maps of RESP3.
+/// Servers answer with the nulls of RESP2 and the other types of RESP3.
 fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
     let may_differ = match reply.as_ref() {
-        [b'%', ..] => true,
-        [b'*', ..] => protocol == Protocol::Resp3 || memmem::find(&reply, b"\n%").is_some(),
         [b'$', b'-', ..] => protocol == Protocol::Resp3,
-        _ => false,
+        [b'$' | b'+' | b'-' | b':', ..] => false,
+        _ => protocol == Protocol::Resp3 || !Value::is_resp2(&reply),
     };
     if !may_differ {
         return reply;

@@ -27,10 +27,13 @@ fn sent(reply: &Reply) -> Bytes {
 
 #[test]
 fn greetings() {
-    for (token, expected) in
-        [(None, "RINGKV.HELLO 1 ROUTER c i"), (Some(&b"t"[..]), "RINGKV.HELLO 1 ROUTER c i t")]
-    {
-        let hello = Hello { cluster: b"c", incarnation: b"i", token };
+    for (token, reads_resp3, expected) in [
+        (None, false, "RINGKV.HELLO 1 ROUTER c i"),
+        (Some(&b"t"[..]), false, "RINGKV.HELLO 1 ROUTER c i t"),
+        (None, true, "RINGKV.HELLO 1 ROUTER c i  RESP3"),
+        (Some(&b"t"[..]), true, "RINGKV.HELLO 1 ROUTER c i t RESP3"),
+    ] {
+        let hello = Hello { cluster: b"c", incarnation: b"i", token, reads_resp3 };
         assert_eq!(text(&hello.command()), expected);
         assert_eq!(Hello::parse(&hello.command()), Some(hello));
     }

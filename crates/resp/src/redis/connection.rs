@@ -423,7 +423,7 @@ impl Session {
 const fn protocol_number(protocol: Protocol) -> i64 {
     match protocol {
         Protocol::Resp2 | Protocol::Resp2WithMaps => 2,
-        Protocol::Resp3 => 3,
+        Protocol::Resp3 | Protocol::Resp3WithResp2Nulls => 3,
     }
 }
 

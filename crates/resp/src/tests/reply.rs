@@ -51,6 +51,7 @@ fn replies_of_both_protocols() {
         b"=5\r\ntxt:a\r\n",
         b"%2\r\n+a\r\n*1\r\n:1\r\n+b\r\n%0\r\n",
         b"~2\r\n:1\r\n_\r\n",
+        b"*3\r\n,1.5\r\n(12\r\n#t\r\n",
         b">2\r\n+message\r\n$1\r\nx\r\n",
     ]);
 }

@@ -25,8 +25,8 @@ fn parsing() {
         (b"*-1\r\n", Value::Array(None)),
         (b"$4\r\na\r\nb\r\n", bulk("a\r\nb")),
         (b":+7\r\n", Value::Integer(7)),
-        (b"=5\r\ntxt:a\r\n", bulk("a")),
-        (b"~1\r\n_\r\n", Value::Array(Some(vec![Value::Null]))),
+        (b"=5\r\ntxt:a\r\n", Value::Verbatim(*b"txt", "a".into())),
+        (b"~1\r\n_\r\n", Value::Set(vec![Value::Null])),
     ] {
         assert_eq!(parse(frame), Ok(expected));
     }
@@ -34,6 +34,7 @@ fn parsing() {
         (&b":1x\r\n"[..], "integer"),
         (b":9223372036854775808\r\n", "integer"),
         (b"_x\r\n", "null"),
+        (b"#x\r\n", "boolean"),
         (b"=3\r\ntxt\r\n", "verbatim string"),
     ] {
         assert_eq!(parse(frame), Err(ProtocolError::InvalidScalar { kind }));

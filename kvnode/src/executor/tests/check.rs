@@ -99,6 +99,9 @@ fn only_the_right_router_with_the_token_is_welcome() {
     let answer = bench.ask(&hello(&cluster, &incarnation));
     assert_eq!(answer, "OK ALWAYS", "it answers after the fsync");
     assert!(bench.client.is_router);
+    assert_eq!(bench.client.protocol(), resp::Protocol::Resp2WithMaps);
+    bench.ask(&hello(&cluster, &format!("{incarnation} unused RESP3")));
+    assert_eq!(bench.client.protocol(), resp::Protocol::Resp3WithResp2Nulls);
 
     bench.client = session();
     bench.executor.access = Access { token: Secret::new(b"t0ken").ok(), password: None };

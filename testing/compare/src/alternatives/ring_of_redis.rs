@@ -1,6 +1,6 @@
 //! Pure. How redis-servers pass for servers of ringkv towards a router.
 //!
-//! A router greets its servers by `RINGKV.HELLO` with four arguments, and asks by `RINGKV.WATCH 0`
+//! A router greets its servers by `RINGKV.HELLO` with six arguments, and asks by `RINGKV.WATCH 0`
 //! what they own. Here these are other names of MSET, which answers with a status, and of GETDEL,
 //! which answers with what is stored under the key 0. Later questions are errors; then the router
 //! keeps to what it was told, and asks again once a second.
