@@ -1,153 +1,179 @@
-//! Shell. How long a script may run.
+//! Shell. Keeps a script within its time and memory.
+//!
+//! Lua's allocator enforces the memory limit, and [`Buffer`] bounds what is built outside of it.
+//! The clock is read by a hook between instructions, and by library functions as they work.
 
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use mlua::Lua;
+use mlua::{HookTriggers, Lua, VmState};
+use parking_lot::Mutex;
 use rustix::time::{ClockId, clock_gettime};
 
-/// How long a script may run: whoever else has commands for the server waits. What goes beyond
-/// counts in time of the processor, which a busy machine gives to others; asking for that costs as
-/// much as a small script.
-const SURE_TIME: Duration = Duration::from_millis(250);
-const MAX_MORE_TIME: Duration = Duration::from_millis(250);
-/// The most instructions, so that an endless script ends the same way on any machine.
-const MAX_INSTRUCTIONS: u64 = 20_000_000;
-/// Between two looks at both. One instruction may be a call that takes milliseconds.
-pub(crate) const INSTRUCTIONS_A_LOOK: u32 = 200;
+use crate::failure::Abort;
+use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
 
-/// Steps of functions of the server between two looks.
-const STEPS_A_LOOK: u64 = 1_024;
-/// The longest text that is compiled: that can take the square of it, and nothing ends it.
-pub(crate) const MAX_TEXT_BYTES: usize = 64 << 10;
-/// What scripts, their values and the interpreter may take together.
-pub(crate) const MAX_MEMORY_BYTES: usize = 64 << 20;
-/// Values of so many bytes may be made at a time before it is asked whether there is memory.
-const SMALL_BYTES: usize = 64 << 10;
-/// The most that functions of the server keep while they call the script.
-const MAX_HELD_BYTES: u64 = 64 << 20;
+/// The most instructions, so that an endless loop ends the same way on any machine.
+const MAX_INSTRUCTIONS: usize = 20_000_000;
 
-/// The error for one that takes longer.
-pub(crate) const TOO_LONG: &str = "ERR the script ran for too long and was ended; nothing that it \
-    wrote counts. Let it do less at a time";
+/// Processor time, which does not advance while the process is paused or the machine is busy.
+const MAX_CPU_TIME: Duration = Duration::from_millis(500);
+/// Elapsed time, which includes waiting for the disk.
+const MAX_ELAPSED_TIME: Duration = Duration::from_secs(2);
+/// A longer gap between two readings of the clock may be a pause, and counts only this much.
+const MAX_COUNTED_GAP: Duration = Duration::from_millis(100);
+/// Reading the processor time is a system call, which short scripts never make.
+const MIN_SAMPLE_GAP: Duration = Duration::from_millis(5);
 
-/// What the script at hand has used.
+/// The most instructions between two readings of the clock.
+const MAX_HOOK_INTERVAL: usize = 256;
+/// The most steps of library functions between two readings of the clock.
+const MAX_UNCHECKED_STEPS: usize = 1_024;
+/// Handling so many bytes counts as one step.
+const BYTES_PER_STEP: usize = 16;
+
+/// Decides when a script is out of time.
 #[derive(Debug)]
-pub(crate) struct Bounds {
-    /// Times count from here.
-    origin: Instant,
-    /// When it began.
-    began_ns: AtomicU64,
-    /// What its thread had used when the sure time was over; 0 before.
-    used_ns: AtomicU64,
-    n_instructions: AtomicU64,
-    /// Steps of functions of the server.
-    n_steps: AtomicU64,
-    /// Bytes that such functions keep while they call the script.
-    n_held: AtomicU64,
-    is_spent: AtomicBool,
+pub(crate) struct Timer {
+    last_sample: Instant,
+    elapsed: Duration,
+    /// The processor time of the thread at the first sample.
+    first_cpu_time: Option<Duration>,
 }
 
-/// Bytes that count until it is dropped.
-#[derive(Debug)]
-pub(crate) struct Held<'a>(&'a Bounds, u64);
-
-impl Drop for Held<'_> {
-    fn drop(&mut self) {
-        self.0.n_held.fetch_sub(self.1, Ordering::Relaxed);
+impl Timer {
+    pub(crate) const fn new(now: Instant) -> Self {
+        Self { last_sample: now, elapsed: Duration::ZERO, first_cpu_time: None }
     }
+
+    pub(crate) fn is_expired(&mut self, now: Instant, cpu_time: impl FnOnce() -> Duration) -> bool {
+        let gap = now.saturating_duration_since(self.last_sample);
+        if gap < MIN_SAMPLE_GAP {
+            return false;
+        }
+        self.last_sample = now;
+        self.elapsed += gap.min(MAX_COUNTED_GAP);
+        let cpu_time = cpu_time();
+        let used = cpu_time.saturating_sub(*self.first_cpu_time.get_or_insert(cpu_time));
+        used > MAX_CPU_TIME || self.elapsed > MAX_ELAPSED_TIME
+    }
+}
+
+/// What the running script has used. Only one thread uses it at a time, but mlua wants `Sync`.
+#[derive(Debug)]
+pub(crate) struct Bounds {
+    timer: Mutex<Timer>,
+    n_instructions: AtomicUsize,
+    n_unchecked_steps: AtomicUsize,
+    hook_interval: AtomicUsize,
 }
 
 impl Bounds {
     pub(crate) fn new() -> Self {
         Self {
-            origin: Instant::now(),
-            began_ns: AtomicU64::new(0),
-            used_ns: AtomicU64::new(0),
-            n_instructions: AtomicU64::new(0),
-            n_steps: AtomicU64::new(0),
-            n_held: AtomicU64::new(0),
-            is_spent: AtomicBool::new(false),
+            timer: Mutex::new(Timer::new(Instant::now())),
+            n_instructions: AtomicUsize::new(0),
+            n_unchecked_steps: AtomicUsize::new(0),
+            hook_interval: AtomicUsize::new(0),
         }
     }
 
-    /// Another script begins.
-    pub(crate) fn begin(&self) {
-        self.began_ns.store(self.now_ns(), Ordering::Relaxed);
-        self.used_ns.store(0, Ordering::Relaxed);
+    /// Starts counting for another script.
+    pub(crate) fn reset(&self) {
+        *self.timer.lock() = Timer::new(Instant::now());
         self.n_instructions.store(0, Ordering::Relaxed);
-        self.n_held.store(0, Ordering::Relaxed);
-        self.is_spent.store(false, Ordering::Relaxed);
     }
 
-    /// Fails where the script has to end, after so many more instructions. Once it has, it always
-    /// has.
-    pub(crate) fn look(&self, n_instructions: u32) -> Result<(), &'static str> {
-        let n_before = self.n_instructions.fetch_add(n_instructions.into(), Ordering::Relaxed);
-        let is_over = n_before > MAX_INSTRUCTIONS || self.has_run_too_long();
-        let was_spent = self.is_spent.fetch_or(is_over, Ordering::Relaxed);
-        if is_over || was_spent { Err(TOO_LONG) } else { Ok(()) }
+    /// Takes back instructions that did the work of a library function.
+    pub(crate) fn refund_instructions(&self, count: usize) {
+        let n_instructions = self.n_instructions.load(Ordering::Relaxed).saturating_sub(count);
+        self.n_instructions.store(n_instructions, Ordering::Relaxed);
     }
 
-    fn has_run_too_long(&self) -> bool {
-        let since = |now_ns: u64, began: &AtomicU64| {
-            Duration::from_nanos(now_ns.saturating_sub(began.load(Ordering::Relaxed)))
-        };
-        if since(self.now_ns(), &self.began_ns) <= SURE_TIME {
-            return false;
+    pub(crate) fn check_time(&self) -> Result<(), Abort> {
+        let is_expired = self.timer.lock().is_expired(Instant::now(), thread_cpu_time);
+        if is_expired { Err(Abort::Time) } else { Ok(()) }
+    }
+
+    /// Accounts for a step of work on so many bytes, where no hook sees the time go by.
+    #[inline]
+    pub(crate) fn charge(&self, n_bytes: usize) -> Result<(), Abort> {
+        // A load and a store are several times faster than an atomic addition.
+        let n_steps = self.n_unchecked_steps.load(Ordering::Relaxed) + 1 + n_bytes / BYTES_PER_STEP;
+        let is_due = n_steps > MAX_UNCHECKED_STEPS;
+        self.n_unchecked_steps.store(if is_due { 0 } else { n_steps }, Ordering::Relaxed);
+        if is_due { self.check_time() } else { Ok(()) }
+    }
+
+    /// Sets the hook that ends a script; to be called whenever its memory may have grown.
+    ///
+    /// One instruction can take time in proportion to the memory in use: it may compare or
+    /// concatenate the longest string, or call a C function on the largest table. So the more
+    /// memory is in use, the more often the hook runs.
+    pub(crate) fn adjust_hook(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+        let interval = MAX_MEMORY_BYTES / lua.used_memory().next_power_of_two();
+        let interval = interval.clamp(1, MAX_HOOK_INTERVAL);
+        if interval == self.hook_interval.load(Ordering::Relaxed) {
+            return Ok(());
         }
-        let used_ns = thread_used_ns();
-        if self.used_ns.load(Ordering::Relaxed) == 0 {
-            self.used_ns.store(used_ns, Ordering::Relaxed);
-        }
-        since(used_ns, &self.used_ns) > MAX_MORE_TIME
+        self.hook_interval.store(interval, Ordering::Relaxed);
+        let bounds = Arc::clone(self);
+        let triggers = HookTriggers::new().every_nth_instruction(interval as u32);
+        lua.set_global_hook(triggers, move |lua, _| {
+            if bounds.n_instructions.fetch_add(interval, Ordering::Relaxed) > MAX_INSTRUCTIONS {
+                return Err(Abort::Time.into());
+            }
+            bounds.check_time()?;
+            bounds.adjust_hook(lua)?;
+            Ok(VmState::Continue)
+        })
     }
 
-    fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).unwrap_or(u64::MAX)
-    }
-
-    /// A small step of a function of the server, where no hook sees the time go by.
-    pub(crate) fn step(&self) -> Result<(), &'static str> {
-        // One thread at a time runs scripts, and adding as one is many times as slow.
-        let n_steps = self.n_steps.load(Ordering::Relaxed);
-        self.n_steps.store(n_steps.wrapping_add(1), Ordering::Relaxed);
-        if n_steps.is_multiple_of(STEPS_A_LOOK) { self.look(0) } else { Ok(()) }
-    }
-
-    /// Counts what a function keeps outside of the interpreter while it calls the script.
-    pub(crate) fn hold(&self, n_bytes: usize) -> Result<Held<'_>, &'static str> {
-        let held = Held(self, n_bytes as u64);
-        let n_before = self.n_held.fetch_add(held.1, Ordering::Relaxed);
-        if n_before + held.1 > MAX_HELD_BYTES { Err("not enough memory") } else { Ok(held) }
-    }
-
-    /// Whether it had to end.
-    pub(crate) fn is_spent(&self) -> bool {
-        self.is_spent.load(Ordering::Relaxed)
+    /// To be called at the end of each garbage collection, which is how a script that doubles its
+    /// memory with each instruction is noticed in time.
+    pub(crate) fn after_collection(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
+        // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit:
+        // the next collection is due at twice the live memory, or halfway to the limit.
+        let live = lua.used_memory().max(1);
+        let percent = (live + MAX_MEMORY_BYTES) / 2 * 100 / live;
+        lua.gc_set_pause(percent.clamp(105, 200) as i32);
+        self.adjust_hook(lua)
     }
 }
 
-/// Makes values of about so many bytes. While the interpreter has a limit, each of them is made in
-/// a protected call, which takes longer than the rest of a small script. Where few are over the
-/// limit, what comes next meets it.
-pub(crate) fn make<T>(
-    lua: &Lua,
-    n_bytes: usize,
-    values: impl FnOnce() -> mlua::Result<T>,
-) -> mlua::Result<T> {
-    if n_bytes > SMALL_BYTES {
-        return values();
-    }
-    lua.set_memory_limit(0)?;
-    let made = values();
-    lua.set_memory_limit(MAX_MEMORY_BYTES)?;
-    made
+/// Bytes that a library function builds outside of the interpreter.
+#[derive(Debug)]
+pub(crate) struct Buffer<'a> {
+    bytes: Vec<u8>,
+    bounds: &'a Bounds,
 }
 
-/// What this thread has had of the processor.
-fn thread_used_ns() -> u64 {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    let ns = time.tv_sec.saturating_mul(1_000_000_000).saturating_add(time.tv_nsec);
-    u64::try_from(ns).unwrap_or(0)
+impl<'a> Buffer<'a> {
+    pub(crate) const fn new(bounds: &'a Bounds) -> Self {
+        Self { bytes: Vec::new(), bounds }
+    }
+
+    pub(crate) fn push(&mut self, bytes: &[u8]) -> Result<(), Abort> {
+        if self.bytes.len() + bytes.len() > MAX_BUFFER_BYTES {
+            return Err(Abort::Memory);
+        }
+        self.bytes.extend_from_slice(bytes);
+        self.bounds.charge(bytes.len())
+    }
+
+    pub(crate) fn as_bytes(&self) -> &[u8] {
+        &self.bytes
+    }
+}
+
+fn thread_cpu_time() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).unwrap_or_default()
+}
+
+#[cfg(test)]
+impl Bounds {
+    pub(crate) fn hook_interval(&self) -> usize {
+        self.hook_interval.load(Ordering::Relaxed)
+    }
 }

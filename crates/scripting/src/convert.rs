@@ -1,160 +1,220 @@
-//! Pure. Values of Lua as replies and arguments of Redis, and back.
+//! Pure. Values of Lua as replies, and back.
 
 use bytes::Bytes;
-use mlua::{IntoLua, Lua, Table, Value};
-use resp::redis::Reply;
+use mlua::{Lua, Table, Value};
+use resp::redis::{Reply, script_name};
 
 use crate::bounds::Bounds;
+use crate::failure::Abort;
+use crate::limits::{MAX_MEMORY_BYTES, MAX_REPLY_DEPTH};
+use crate::number::{EXACT_DIGITS, LUA_DIGITS, as_number, number_text, to_i64};
 
-/// The deepest array in arrays that a script answers with.
-const MAX_DEPTH: usize = 24;
-/// What an element of an answer takes beside its bytes, about.
-pub(crate) const ELEMENT_BYTES: usize = 32;
+/// The metatables of the prelude's read-only tables have this field.
+pub(crate) const READ_ONLY_MARK: &str = "__ringkv_read_only";
 
-/// What commands and Lua say of a number: an integer as such, another one with this many digits.
-pub(crate) fn number_text(number: f64, n_digits: usize) -> String {
-    if number == 0.0 {
-        return "0".to_owned();
-    }
-    if number == number.trunc() && number.abs() < 1e14 {
-        return format!("{number:.0}");
-    }
-    if !number.is_finite() {
-        let name = if number.is_nan() { "nan" } else { "inf" };
-        return if number < 0.0 { format!("-{name}") } else { name.to_owned() };
-    }
-    // As `%.{n_digits}g` of C.
-    let scientific = format!("{number:.*e}", n_digits - 1);
-    let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));
-    let exponent: i32 = exponent.parse().unwrap_or(0);
-    let without_zeros = |text: &str| match text.contains('.') {
-        true => text.trim_end_matches('0').trim_end_matches('.').to_owned(),
-        false => text.to_owned(),
-    };
-    let n_digits = i32::try_from(n_digits).unwrap_or(i32::MAX);
-    if (-4..n_digits).contains(&exponent) {
-        let n_decimals = usize::try_from(n_digits - 1 - exponent).unwrap_or(0);
-        return without_zeros(&format!("{number:.n_decimals$}"));
-    }
-    let sign = if exponent < 0 { '-' } else { '+' };
-    format!("{}e{sign}{:02}", without_zeros(mantissa), exponent.abs())
+/// What C sees of a string: the bytes before the first zero.
+pub(crate) fn c_string(bytes: &[u8]) -> &[u8] {
+    bytes.split_at(memchr::memchr(0, bytes).unwrap_or(bytes.len())).0
 }
 
-/// An argument of a command; `None` where it is neither text nor number.
-pub(crate) fn argument(value: &Value) -> Option<Vec<u8>> {
-    match value {
-        Value::String(text) => Some(text.as_bytes().to_vec()),
-        Value::Integer(number) => Some(number.to_string().into_bytes()),
-        Value::Number(number) => Some(number_text(*number, 17).into_bytes()),
-        _ => None,
+/// The keys and values of a table, in the order of `next`.
+pub(crate) fn entries<'a>(
+    table: &'a Table,
+    bounds: &'a Bounds,
+) -> Result<mlua::TablePairs<'a, Value, Value>, Abort> {
+    // Walking a table takes as long as it has ever been large, even if it is empty now.
+    bounds.check_time()?;
+    if let Some(metatable) = table.metatable()
+        && metatable.raw_get::<bool>(READ_ONLY_MARK)?
+    {
+        return Err(Abort::Unsupported("serializing a library".into()));
     }
+    Ok(table.pairs())
 }
 
-/// A reply as scripts see it.
-pub(crate) fn to_lua(lua: &Lua, reply: &Reply) -> mlua::Result<Value> {
-    let field = |name: &str, text: &[u8]| -> mlua::Result<Value> {
-        let table = lua.create_table_with_capacity(0, 1)?;
-        table.raw_set(name, lua.create_string(text)?)?;
-        Ok(Value::Table(table))
-    };
-    match reply {
-        Reply::Ok => field("ok", b"OK"),
-        Reply::Simple(text) => field("ok", text.as_bytes()),
-        Reply::Status(text) => field("ok", text),
-        Reply::Error(text) => field("err", text.as_bytes()),
-        Reply::Integer(number) => number.into_lua(lua),
-        Reply::Bulk(value) => lua.create_string(value).map(Value::String),
-        Reply::Verbatim(text) => lua.create_string(text).map(Value::String),
-        Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
-        Reply::Array(values) | Reply::Set(values) => {
-            let table = lua.create_table_with_capacity(values.len(), 0)?;
-            for value in values {
-                table.raw_push(to_lua(lua, value)?)?;
-            }
-            Ok(Value::Table(table))
-        }
-        Reply::Map(pairs) => {
-            let table = lua.create_table()?;
-            for (name, value) in pairs {
-                table.raw_push(to_lua(lua, name)?)?;
-                table.raw_push(to_lua(lua, value)?)?;
-            }
-            Ok(Value::Table(table))
-        }
-    }
-}
-
-/// What a script answers with; takes what that needs from `n_bytes_left`.
+/// A reply as a script sees it, after `redis.setresp(3)` or without.
 ///
-/// # Errors
-/// The text of the error reply.
-pub(crate) fn to_reply(
-    value: &Value,
-    n_bytes_left: &mut usize,
+/// Tables grow entry by entry as they do in Redis, because the order of `pairs` depends on that.
+pub(crate) fn to_lua(
+    lua: &Lua,
     bounds: &Bounds,
-) -> Result<Reply, String> {
-    nested(value, n_bytes_left, bounds, 0)
+    reply: &Reply,
+    is_resp3: bool,
+) -> Result<Value, Abort> {
+    let convert = |reply: &Reply| to_lua(lua, bounds, reply, is_resp3);
+    let string = |text: &[u8]| -> Result<Value, Abort> {
+        bounds.charge(text.len())?;
+        Ok(Value::String(lua.create_string(text)?))
+    };
+    let typed = |name: &str, value: Value| -> Result<Table, Abort> {
+        let table = lua.create_table()?;
+        table.raw_set(name, value)?;
+        Ok(table)
+    };
+    let array = |values: &mut dyn Iterator<Item = &Reply>| -> Result<Table, Abort> {
+        let table = lua.create_table()?;
+        for (index, value) in (1..).zip(values) {
+            table.raw_seti(index, convert(value)?)?;
+        }
+        Ok(table)
+    };
+    bounds.charge(0)?;
+    Ok(Value::Table(match reply {
+        Reply::Integer(number) => return Ok(Value::Number(*number as f64)),
+        Reply::Bulk(value) => return string(value),
+        Reply::Null | Reply::NullArray if is_resp3 => return Ok(Value::Nil),
+        Reply::Null | Reply::NullArray => return Ok(Value::Boolean(false)),
+        Reply::Ok => typed("ok", string(b"OK")?)?,
+        Reply::Simple(text) => typed("ok", string(text.as_bytes())?)?,
+        Reply::Status(text) => typed("ok", string(text)?)?,
+        Reply::Error(text) => {
+            let table = typed("err", string(text.replace(['\r', '\n'], " ").as_bytes())?)?;
+            table.raw_set("ignore_error_stats_update", true)?;
+            table
+        }
+        Reply::Array(values) => array(&mut values.iter())?,
+        Reply::Map(pairs) if is_resp3 => {
+            let map = lua.create_table()?;
+            for (name, value) in pairs {
+                map.raw_set(convert(name)?, convert(value)?)?;
+            }
+            typed("map", Value::Table(map))?
+        }
+        Reply::Map(pairs) => array(&mut pairs.iter().flat_map(|(name, value)| [name, value]))?,
+        // No command that scripts can call has these.
+        Reply::Set(_)
+        | Reply::Verbatim(_)
+        | Reply::VerbatimAs(..)
+        | Reply::Double(_)
+        | Reply::BigNumber(_)
+        | Reply::Boolean(_) => return Err(Abort::Unsupported("this type of reply".into())),
+    }))
 }
 
-fn nested(
-    value: &Value,
-    n_bytes_left: &mut usize,
-    bounds: &Bounds,
-    depth: usize,
-) -> Result<Reply, String> {
-    bounds.step()?;
-    take(n_bytes_left, ELEMENT_BYTES)?;
-    Ok(match value {
-        Value::String(text) => {
-            take(n_bytes_left, text.as_bytes().len())?;
-            Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes()))
+/// Makes the reply of a script, within its limits.
+#[derive(Debug)]
+pub(crate) struct ReplyBuilder<'a> {
+    bounds: &'a Bounds,
+    n_bytes_left: usize,
+    /// Whether the script ended under `redis.setresp(3)`.
+    is_resp3: bool,
+}
+
+impl<'a> ReplyBuilder<'a> {
+    pub(crate) fn new(bounds: &'a Bounds, max_bytes: usize, is_resp3: bool) -> Self {
+        Self { bounds, n_bytes_left: max_bytes.min(MAX_MEMORY_BYTES), is_resp3 }
+    }
+
+    /// The reply for a value that the script returned inside of so many tables.
+    pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply, Abort> {
+        self.take(size_of::<Reply>())?;
+        Ok(match value {
+            Value::String(text) => Reply::Bulk(self.copy(&text.as_bytes())?),
+            Value::Integer(number) => Reply::Integer(*number),
+            Value::Number(number) => Reply::Integer(to_i64(*number)),
+            Value::Boolean(value) if self.is_resp3 => Reply::Boolean(*value),
+            Value::Boolean(true) => Reply::Integer(1),
+            Value::Table(table) => match self.scalar(table)? {
+                Some(reply) => reply,
+                None if depth == MAX_REPLY_DEPTH => return Err(Abort::ReplyDepth),
+                None => self.aggregate(table, depth + 1)?,
+            },
+            _ => Reply::Null,
+        })
+    }
+
+    /// The reply for a table such as `{ok = 'fine'}`. The first field that has the right type wins.
+    fn scalar(&mut self, table: &Table) -> Result<Option<Reply>, Abort> {
+        if let Value::String(text) = table.raw_get("err")? {
+            let text = self.error_text(&text.as_bytes())?;
+            return Ok(Some(Reply::Error(text.trim_end_matches(['\r', '\n']).to_owned().into())));
         }
-        Value::Integer(number) => Reply::Integer(*number),
-        #[expect(clippy::cast_possible_truncation, reason = "as Redis does")]
-        Value::Number(number) => Reply::Integer(*number as i64),
-        Value::Boolean(true) => Reply::Integer(1),
-        Value::Table(table) => {
-            if let Some(text) = field(table, "err") {
-                return Ok(Reply::Error(String::from_utf8_lossy(&text).into_owned().into()));
+        if let Value::String(text) = table.raw_get("ok")? {
+            return Ok(Some(Reply::Status(self.line(c_string(&text.as_bytes()))?)));
+        }
+        if let Some(number) = as_number(&table.raw_get("double")?) {
+            let text = number_text(number, EXACT_DIGITS);
+            return Ok(Some(Reply::Double(self.copy(text.as_bytes())?)));
+        }
+        if let Value::String(text) = table.raw_get("big_number")? {
+            return Ok(Some(Reply::BigNumber(self.line(&text.as_bytes())?)));
+        }
+        if let Value::Table(verbatim) = table.raw_get("verbatim_string")?
+            && let Value::String(name) = verbatim.raw_get("format")?
+            && let Value::String(text) = verbatim.raw_get("string")?
+        {
+            let mut format = *b"   ";
+            let name = name.as_bytes();
+            for (to, from) in format.iter_mut().zip(name.iter().take_while(|byte| **byte != 0)) {
+                *to = *from;
             }
-            if let Some(text) = field(table, "ok") {
-                return Ok(Reply::Status(text.into()));
-            }
-            let double = match table.raw_get("double") {
-                Ok(Value::Number(number)) => Some(number),
-                Ok(Value::Integer(number)) => Some(number as f64),
-                _ => None,
-            };
-            if let Some(number) = double {
-                return Ok(Reply::Bulk(number_text(number, 17).into()));
-            }
-            if depth == MAX_DEPTH {
-                return Err("ERR the answer of the script is nested too deeply".to_owned());
-            }
-            let mut values = Vec::new();
-            for place in 1.. {
-                let value: Value = table.raw_get(place).map_err(|error| error.to_string())?;
-                if value.is_nil() {
-                    break;
+            return Ok(Some(Reply::VerbatimAs(format, self.copy(&text.as_bytes())?)));
+        }
+        Ok(None)
+    }
+
+    fn aggregate(&mut self, table: &Table, depth: usize) -> Result<Reply, Abort> {
+        if let Value::Table(map) = table.raw_get("map")? {
+            let pairs = entries(&map, self.bounds)?.map(|pair| {
+                let (name, value) = pair?;
+                Ok((self.reply(&name, depth)?, self.reply(&value, depth)?))
+            });
+            return pairs.collect::<Result<_, _>>().map(Reply::Map);
+        }
+        if let Value::Table(set) = table.raw_get("set")? {
+            let members = entries(&set, self.bounds)?.map(|pair| self.reply(&pair?.0, depth));
+            return members.collect::<Result<_, _>>().map(Reply::Set);
+        }
+        let values = table.sequence_values().map(|value| self.reply(&value?, depth));
+        values.collect::<Result<_, _>>().map(Reply::Array)
+    }
+
+    /// The reply for an error that the script did not catch, as the prelude has recorded it.
+    pub(crate) fn uncaught_error(&mut self, error: &Table, text: &[u8]) -> Result<Reply, Abort> {
+        let message = match error.raw_get("value")? {
+            Value::Table(table) => match table.raw_get("err")? {
+                value @ (Value::String(_) | Value::Integer(_) | Value::Number(_)) => {
+                    self.display(&value)?
                 }
-                values.push(nested(&value, n_bytes_left, bounds, depth + 1)?);
-            }
-            Reply::Array(values)
+                _ => "ERR unknown error".to_owned(),
+            },
+            value => format!("ERR {}", self.display(&value)?),
+        };
+        let location = self.display(&error.raw_get("location")?)?;
+        Ok(Reply::Error(format!("{message} script: {}, on {location}.", script_name(text)).into()))
+    }
+
+    fn display(&mut self, value: &Value) -> Result<String, Abort> {
+        match (value, as_number(value)) {
+            (Value::String(text), _) => self.error_text(&text.as_bytes()),
+            (_, Some(number)) => Ok(number_text(number, LUA_DIGITS)),
+            _ => Ok(value.to_string()?),
         }
-        _ => Reply::Null,
-    })
-}
+    }
 
-fn take(n_bytes_left: &mut usize, n_bytes: usize) -> Result<(), String> {
-    let left = n_bytes_left.checked_sub(n_bytes);
-    *n_bytes_left = left.ok_or("ERR the answer of the script is too long")?;
-    Ok(())
-}
+    fn error_text(&mut self, text: &[u8]) -> Result<String, Abort> {
+        let text = c_string(text);
+        // A byte that is not UTF-8 is replaced by three.
+        self.take(text.len() * if str::from_utf8(text).is_ok() { 1 } else { 3 })?;
+        Ok(String::from_utf8_lossy(text).into_owned())
+    }
 
-/// A field of a table that holds text.
-pub(crate) fn field(table: &Table, name: &str) -> Option<Vec<u8>> {
-    match table.raw_get::<Value>(name) {
-        Ok(Value::String(text)) => Some(text.as_bytes().to_vec()),
-        _ => None,
+    /// A copy with spaces in the place of line breaks.
+    fn line(&mut self, text: &[u8]) -> Result<Bytes, Abort> {
+        self.take(text.len())?;
+        Ok(text
+            .iter()
+            .map(|&byte| if matches!(byte, b'\r' | b'\n') { b' ' } else { byte })
+            .collect())
+    }
+
+    fn copy(&mut self, bytes: &[u8]) -> Result<Bytes, Abort> {
+        self.take(bytes.len())?;
+        Ok(Bytes::copy_from_slice(bytes))
+    }
+
+    fn take(&mut self, n_bytes: usize) -> Result<(), Abort> {
+        self.n_bytes_left = self.n_bytes_left.checked_sub(n_bytes).ok_or(Abort::ReplySize)?;
+        self.bounds.charge(n_bytes)
     }
 }

@@ -1,50 +1,135 @@
 //! Shell. What scripts find: Lua's own functions that are safe, and the libraries of Redis.
+//!
+//! Scripts never call Rust directly. `library/prelude.lua` wraps each function, because only Lua
+//! can count arguments before mlua takes references to them, and raise an error that is a plain
+//! value. A function in Rust therefore returns `true` and its results, or `false` and an error
+//! message. An error that it raises itself is always an [`Abort`].
 
 mod bits;
+mod call;
+mod errors;
 mod json;
 mod msgpack;
-mod prelude;
 mod random;
+mod redis;
 mod strings;
 mod structs;
 
 use std::sync::Arc;
 
-use mlua::{Lua, Table, Value};
+use mlua::{Function, IntoLuaMulti, Lua, MultiValue, Table};
 
-pub(crate) use prelude::Globals;
-pub(crate) use random::Random;
+pub(crate) use json::reset_settings;
+pub(crate) use redis::call_host;
 
-use crate::Host;
 use crate::bounds::Bounds;
+use crate::convert::READ_ONLY_MARK;
+use crate::failure::{Abort, Failure};
+use crate::limits::{MAX_MEMORY_BYTES, MAX_TEXT_BYTES, MAX_VALUES};
+use call::Call;
 
-/// The longest text that one of these functions makes: its memory is not the interpreter's.
-const MAX_RESULT_BYTES: usize = 32 << 20;
-/// The most values that a function takes or returns: each may be a reference, and few have room.
-const MAX_RESULTS: usize = 4_000;
+/// Lua's limit on the stack of a C function.
+const MAX_C_VALUES: usize = 8_000;
 
-/// Takes everything else from scripts.
-pub(crate) fn install<H: Host>(
-    lua: &Lua,
-    bounds: &Arc<Bounds>,
-    random: &Random,
-) -> mlua::Result<Globals> {
-    random.install(lua)?;
-    strings::replace(lua, bounds)?;
-    let libraries = lua.create_table()?;
-    libraries.set("redis", prelude::redis::<H>(lua, bounds)?)?;
-    libraries.set("cjson", json::library(lua, bounds)?)?;
-    libraries.set("cmsgpack", msgpack::library(lua, bounds)?)?;
-    libraries.set("struct", structs::library(lua)?)?;
-    libraries.set("bit", bits::library(lua)?)?;
-    prelude::install(lua, libraries, bounds)
+/// The entry points of the prelude.
+#[derive(Debug)]
+pub(crate) struct Sandbox {
+    /// Takes a script, the line of its tail call, the host, `KEYS` and `ARGV`. Returns the script's
+    /// result, the error that it did not catch, and whether it chose RESP3.
+    pub(crate) run: Function,
+    /// The metatable whose finalizer reports garbage collections.
+    sentinel: Table,
 }
 
-/// How many values a table has, and the highest place, where it has nothing but places.
-fn places(table: &Table) -> Option<(usize, usize)> {
-    table.pairs::<Value, Value>().try_fold((0, 0), |(n_values, highest), pair| {
-        let (Value::Integer(place), _) = pair.ok()? else { return None };
-        let place = usize::try_from(place).ok().filter(|place| *place > 0)?;
-        Some((n_values + 1, highest.max(place)))
-    })
+impl Drop for Sandbox {
+    /// Closing the interpreter runs all finalizers, and this one would use it.
+    fn drop(&mut self) {
+        let _ = self.sentinel.clear();
+    }
+}
+
+/// Replaces the globals of an interpreter by those of scripts.
+pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> {
+    let libraries = lua.create_table()?;
+    let library = |name: &str| -> mlua::Result<Library<'_>> {
+        let table = lua.create_table()?;
+        libraries.set(name, &table)?;
+        Ok(Library { lua, bounds, table })
+    };
+    bits::install(&library("bit")?)?;
+    json::install(&library("cjson")?)?;
+    msgpack::install(&library("cmsgpack")?)?;
+    random::install(&library("math")?)?;
+    structs::install(&library("struct")?)?;
+
+    let internal = Library { lua, bounds, table: lua.create_table()? };
+    strings::install(&library("string")?, &internal)?;
+    redis::install(&internal)?;
+    install_support(&internal)?;
+
+    let compile = |text: &str| lua.load(text).set_name(errors::PRELUDE).into_function();
+    let bound_functions = compile(include_str!("library/bounded.lua"))?;
+    let make_redis = compile(include_str!("library/redis.lua"))?;
+    let prelude = compile(include_str!("library/prelude.lua"))?;
+    let (globals, run, sentinel) =
+        prelude.call((libraries, internal.table, bound_functions, make_redis))?;
+    lua.set_globals(globals)?;
+    Ok(Sandbox { run, sentinel })
+}
+
+/// What the prelude needs to enforce limits and to report errors.
+fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
+    let Library { lua, bounds, table } = internal;
+    table.set("max_values", MAX_VALUES)?;
+    table.set("max_c_values", MAX_C_VALUES)?;
+    table.set("max_text_bytes", MAX_TEXT_BYTES)?;
+    table.set("max_memory_bytes", MAX_MEMORY_BYTES)?;
+    table.set("read_only_mark", READ_ONLY_MARK)?;
+    for (name, abort) in [
+        ("abort_memory", Abort::Memory),
+        ("abort_stack", Abort::Stack),
+        ("abort_values", Abort::Values),
+        ("abort_text_size", Abort::TextSize),
+    ] {
+        table.set(name, lua.create_function(move |_, ()| Err::<(), _>(abort.clone().into()))?)?;
+    }
+    let unsupported = |_: &Lua, what: String| Err::<(), _>(Abort::Unsupported(what).into());
+    table.set("unsupported", lua.create_function(unsupported)?)?;
+    table.set("record_error", lua.create_function(errors::record)?)?;
+    internal.add("check_time", |call| Ok(call.bounds.check_time()?))?;
+    internal.add("refund_instructions", |call| {
+        call.bounds.refund_instructions(call.number(1)? as usize);
+        Ok(())
+    })?;
+    let bounds = Arc::clone(bounds);
+    table.set("after_collection", lua.create_function(move |lua, ()| bounds.after_collection(lua))?)
+}
+
+/// A table of functions that are written in Rust.
+struct Library<'a> {
+    lua: &'a Lua,
+    bounds: &'a Arc<Bounds>,
+    table: Table,
+}
+
+impl Library<'_> {
+    fn add<R: IntoLuaMulti>(
+        &self,
+        name: &str,
+        function: impl Fn(&Call<'_>) -> Result<R, Failure> + Send + 'static,
+    ) -> mlua::Result<()> {
+        let bounds = Arc::clone(self.bounds);
+        let function = self.lua.create_function(move |lua, arguments: MultiValue| {
+            let results = match function(&Call { lua, bounds: &bounds, arguments }) {
+                Ok(results) => (true, results).into_lua_multi(lua)?,
+                Err(Failure::Error(text)) => {
+                    (false, lua.create_string(text)?).into_lua_multi(lua)?
+                }
+                Err(Failure::Abort(abort)) => return Err((*abort).into()),
+            };
+            bounds.adjust_hook(lua)?;
+            Ok(results)
+        })?;
+        self.table.set(name, function)
+    }
 }

@@ -2,14 +2,13 @@
 //! keep that one busy for years.
 
 use crate::bounds::Bounds;
+use crate::convert::c_string;
+use crate::failure::{Abort, Failure};
 
 /// The most captures of a pattern.
 const MAX_CAPTURES: usize = 32;
 /// How deep one match may lie in another.
 const MAX_DEPTH: usize = 200;
-
-/// Why there is no answer; the text of Lua's error.
-pub(crate) type PatternError = &'static str;
 
 /// What a capture has caught.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +26,7 @@ pub(crate) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
     /// Whether the match has to begin where it is looked for.
-    pub(crate) is_anchored: bool,
+    is_anchored: bool,
     pub(crate) captures: Vec<Capture>,
     depth: usize,
     bounds: &'a Bounds,
@@ -35,6 +34,7 @@ pub(crate) struct Matcher<'a> {
 
 impl<'a> Matcher<'a> {
     pub(crate) fn new(text: &'a [u8], pattern: &'a [u8], bounds: &'a Bounds) -> Self {
+        let pattern = c_string(pattern);
         let rest = pattern.strip_prefix(b"^");
         Self {
             text,
@@ -47,7 +47,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Where the first match at or after a place begins and ends.
-    pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, PatternError> {
+    pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, Failure> {
         for start in from..=self.text.len() {
             if let Some(end) = self.find_here(start)? {
                 return Ok(Some((start, end)));
@@ -60,7 +60,7 @@ impl<'a> Matcher<'a> {
     }
 
     /// Where a match that begins at this place ends.
-    pub(crate) fn find_here(&mut self, start: usize) -> Result<Option<usize>, PatternError> {
+    fn find_here(&mut self, start: usize) -> Result<Option<usize>, Failure> {
         self.captures.clear();
         self.match_at(start, 0)
     }
@@ -70,9 +70,9 @@ impl<'a> Matcher<'a> {
     }
 
     /// The end of a match of the pattern from `p` on that begins at `s`.
-    fn match_at(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
+    fn match_at(&mut self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         if self.depth == MAX_DEPTH {
-            return Err("pattern too complex");
+            return Err(Abort::Nesting.into());
         }
         self.depth += 1;
         let end = self.match_here(s, p);
@@ -80,9 +80,9 @@ impl<'a> Matcher<'a> {
         end
     }
 
-    fn match_here(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, PatternError> {
+    fn match_here(&mut self, mut s: usize, mut p: usize) -> Result<Option<usize>, Failure> {
         loop {
-            self.bounds.step()?;
+            self.bounds.charge(0)?;
             match (self.at(p), self.at(p + 1)) {
                 (None, _) => return Ok(Some(s)),
                 (Some(b'('), Some(b')')) => {
@@ -98,7 +98,7 @@ impl<'a> Matcher<'a> {
                 (Some(b'%'), Some(b'f')) => {
                     let set = p + 2;
                     if self.at(set) != Some(b'[') {
-                        return Err("missing '[' after '%f' in pattern");
+                        return Err(Failure::error("missing '[' after '%f' in pattern"));
                     }
                     let end = self.end_of_class(set)?;
                     let before = s.checked_sub(1).and_then(|s| self.text.get(s));
@@ -146,7 +146,7 @@ impl<'a> Matcher<'a> {
         mut s: usize,
         p: usize,
         end: usize,
-    ) -> Result<Option<usize>, PatternError> {
+    ) -> Result<Option<usize>, Failure> {
         while self.is_single(s, p, end)? {
             s += 1;
         }
@@ -166,7 +166,7 @@ impl<'a> Matcher<'a> {
         mut s: usize,
         p: usize,
         end: usize,
-    ) -> Result<Option<usize>, PatternError> {
+    ) -> Result<Option<usize>, Failure> {
         loop {
             if let Some(end) = self.match_at(s, end + 1)? {
                 return Ok(Some(end));
@@ -178,14 +178,9 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    fn capture(
-        &mut self,
-        capture: Capture,
-        s: usize,
-        p: usize,
-    ) -> Result<Option<usize>, PatternError> {
+    fn capture(&mut self, capture: Capture, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         if self.captures.len() == MAX_CAPTURES {
-            return Err("too many captures");
+            return Err(Failure::error("too many captures"));
         }
         let n_captures = self.captures.len();
         self.captures.push(capture);
@@ -196,12 +191,12 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    fn close_capture(&mut self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
+    fn close_capture(&mut self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         let is_open = |capture: &Capture| matches!(capture, Capture::Open(_));
         let place = self.captures.iter().rposition(is_open);
         let open = place.and_then(|place| self.captures.get_mut(place));
         let Some(capture @ &mut Capture::Open(start)) = open else {
-            return Err("invalid pattern capture");
+            return Err(Failure::error("invalid pattern capture"));
         };
         *capture = Capture::Text(start, s);
         let end = self.match_at(s, p)?;
@@ -214,34 +209,31 @@ impl<'a> Matcher<'a> {
     }
 
     /// The text of an earlier capture, once more.
-    fn match_capture(&self, s: usize, digit: u8) -> Result<Option<usize>, PatternError> {
+    fn match_capture(&self, s: usize, digit: u8) -> Result<Option<usize>, Failure> {
         let place = usize::from(digit).checked_sub(usize::from(b'1'));
         let (start, end) = match place.and_then(|place| self.captures.get(place)) {
             Some(Capture::Text(start, end)) => (start, end),
             Some(Capture::Position(_)) => return Ok(None),
-            _ => return Err("invalid capture index"),
+            _ => return Err(Failure::error("invalid capture index")),
         };
         let caught = self.text.get(*start..*end).unwrap_or_default();
         let rest = self.text.get(s..).unwrap_or_default();
         let found = rest.starts_with(caught).then_some(s + caught.len());
-        // Comparing takes as long as that is.
-        for _ in 0..caught.len() / 64 {
-            self.bounds.step()?;
-        }
+        self.bounds.charge(caught.len())?;
         Ok(found)
     }
 
     /// From an opening byte to the closing one that belongs to it.
-    fn match_balance(&self, s: usize, p: usize) -> Result<Option<usize>, PatternError> {
+    fn match_balance(&self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         let Some((open, close)) = self.at(p).zip(self.at(p + 1)) else {
-            return Err("unbalanced pattern");
+            return Err(Failure::error("unbalanced pattern"));
         };
         if self.text.get(s) != Some(&open) {
             return Ok(None);
         }
         let mut n_open = 1;
         for place in s + 1..self.text.len() {
-            self.bounds.step()?;
+            self.bounds.charge(0)?;
             match self.text.get(place) {
                 Some(byte) if *byte == close => {
                     n_open -= 1;
@@ -257,17 +249,19 @@ impl<'a> Matcher<'a> {
     }
 
     /// Where the class that begins at `p` ends.
-    fn end_of_class(&self, p: usize) -> Result<usize, PatternError> {
+    fn end_of_class(&self, p: usize) -> Result<usize, Failure> {
         match self.at(p) {
-            Some(b'%') if self.at(p + 1).is_none() => Err("malformed pattern (ends with '%')"),
+            Some(b'%') if self.at(p + 1).is_none() => {
+                Err(Failure::error("malformed pattern (ends with '%')"))
+            }
             Some(b'%') => Ok(p + 2),
             Some(b'[') => {
                 let mut p = if self.at(p + 1) == Some(b'^') { p + 2 } else { p + 1 };
                 // A bracket that stands first is one of the set.
                 loop {
-                    self.bounds.step()?;
+                    self.bounds.charge(0)?;
                     match self.at(p) {
-                        None => return Err("malformed pattern (missing ']')"),
+                        None => return Err(Failure::error("malformed pattern (missing ']')")),
                         Some(b'%') => p += 2,
                         Some(_) => p += 1,
                     }
@@ -281,8 +275,8 @@ impl<'a> Matcher<'a> {
     }
 
     /// Whether the byte at `s` is of the class from `p` to `end`.
-    fn is_single(&self, s: usize, p: usize, end: usize) -> Result<bool, PatternError> {
-        self.bounds.step()?;
+    fn is_single(&self, s: usize, p: usize, end: usize) -> Result<bool, Failure> {
+        self.bounds.charge(0)?;
         let Some(&byte) = self.text.get(s) else { return Ok(false) };
         match (self.at(p), self.at(p + 1)) {
             (Some(b'.'), _) => Ok(true),
@@ -293,11 +287,11 @@ impl<'a> Matcher<'a> {
     }
 
     /// `last` is the closing bracket of the set that begins at `p`.
-    fn is_in_set(&self, byte: u8, mut p: usize, last: usize) -> Result<bool, PatternError> {
+    fn is_in_set(&self, byte: u8, mut p: usize, last: usize) -> Result<bool, Failure> {
         let is_negated = self.at(p + 1) == Some(b'^');
         p += if is_negated { 2 } else { 1 };
         while p < last {
-            self.bounds.step()?;
+            self.bounds.charge(0)?;
             let (one, next) = (self.at(p).unwrap_or(0), self.at(p + 1).unwrap_or(0));
             if one == b'%' {
                 if is_of_class(byte, next) {

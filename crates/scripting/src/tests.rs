@@ -1,4 +1,5 @@
 mod libraries;
+mod limits;
 mod patterns;
 
 use bytes::Bytes;
@@ -12,31 +13,35 @@ use crate::{Host, Script, Scripts};
 struct Asked(Vec<String>);
 
 impl Host for Asked {
-    fn call(&mut self, command: Command) -> Reply {
-        let words: Vec<_> = command.args().map(|word| word.escape_ascii().to_string()).collect();
+    fn call(&mut self, command: Command) -> Result<Reply, String> {
+        let shown = |word: &[u8]| word[..word.len().min(100)].escape_ascii().to_string();
+        let words: Vec<_> = command.args().map(shown).collect();
         self.0.push(words.join(" "));
-        match command.name() {
+        Ok(match command.name() {
             b"ECHO" => Reply::value(command.arg_bytes(1)),
             b"NULL" => Reply::Null,
             b"MANY" => Reply::Array(vec![Reply::Integer(1), Reply::Null, Reply::Ok]),
             b"FAIL" => Reply::Error("WRONG by purpose".into()),
+            b"MAP" => Reply::Map(vec![(Reply::text("f"), Reply::text("v"))]),
+            b"ABORT" => return Err("ERR the host refuses".to_owned()),
             _ => Reply::Ok,
-        }
+        })
     }
 }
 
-fn scripts() -> Scripts<Asked> {
+fn scripts() -> Scripts {
     Scripts::new().expect("an interpreter")
 }
 
 /// The answer of a script with the keys `k1` and `k2` and the arguments `a1` and 7, in one line.
-fn run_in(scripts: &mut Scripts<Asked>, text: &str) -> String {
+fn run_in(scripts: &mut Scripts, text: &str) -> String {
     let text = Bytes::copy_from_slice(text.as_bytes());
     let script = Script { text: &text, keys: vec![b"k1", b"k2"], arguments: vec![b"a1", b"7"] };
-    match scripts.run(&script, 1_000, Asked::default()) {
-        Ok((reply, asked)) if asked.0.is_empty() => show(&reply),
-        Ok((reply, asked)) => format!("{} after {}", show(&reply), asked.0.join(", ")),
-        Err(error) => format!("ended: {error}"),
+    let mut asked = Asked::default();
+    match scripts.run(&script, 1_000, &mut asked) {
+        Ok(reply) if asked.0.is_empty() => show(&reply),
+        Ok(reply) => format!("{} after {}", show(&reply), asked.0.join(", ")),
+        Err(error) => format!("aborted: {error}"),
     }
 }
 
@@ -47,13 +52,17 @@ fn run(text: &str) -> String {
 #[track_caller]
 fn check(cases: &[(&str, &str)]) {
     let mut scripts = scripts();
+    let mut wrong = Vec::new();
     for (text, expected) in cases {
         let answer = run_in(&mut scripts, text);
         let is_right = expected
             .strip_suffix("...")
             .map_or(answer == *expected, |beginning| answer.starts_with(beginning));
-        assert!(is_right, "{text}: {answer} instead of {expected}");
+        if !is_right {
+            wrong.push(format!("{text}: {answer} instead of {expected}"));
+        }
     }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 fn show(reply: &Reply) -> String {
@@ -80,7 +89,8 @@ fn values_become_replies_and_back() {
             "[nil user_script:1: x!]",
         ),
         ("#!lua flags=no-writes\nreturn 2", ":2"),
-        ("#!python\nreturn 2", "ended: ERR Unexpected engine in script shebang: python"),
+        ("#!python\nreturn 2", "-ERR Unexpected engine in script shebang: #!python"),
+        ("#!lua no-writes\nreturn 2", "-ERR Unknown lua shebang option: no-writes"),
         ("return 3.99", ":3"),
         ("return {1, 'a', true, false, {2}}", "[:1 a :1 nil [:2]]"),
         ("return {1, nil, 2}", "[:1]"),
@@ -88,23 +98,100 @@ fn values_become_replies_and_back() {
         ("return {ok = 'fine'}", "fine"),
         ("return {err = 'MY wrong'}", "-MY wrong"),
         ("return redis.error_reply('-MY wrong')", "-MY wrong"),
+        ("return redis.error_reply('wrong')", "-ERR wrong"),
+        ("return redis.error_reply()", "-ERR wrong number or type of arguments"),
         ("return redis.status_reply('fine')", "fine"),
+        ("return {ok = 'a\\r\\255\\0b'}", r"a \xff"),
         ("return redis.call('ECHO', 'x')", "x after ECHO x"),
         ("return redis.call('NULL') == false", ":1 after NULL"),
         ("return redis.call('MANY')", "[:1 nil OK] after MANY"),
         (
-            "redis.call('SET', 1, 0.1, 1e15, 12345678901, -3)",
-            "nil after SET 1 0.10000000000000001 1000000000000000 12345678901 -3",
+            "redis.call('SET', 1, 0.1, 1e15, 12345678901, -3, 1e17, tonumber('-0'))",
+            "nil after SET 1 0.10000000000000001 1000000000000000 12345678901 -3 1e+17 -0",
         ),
         (
             "return redis.call()",
-            "-ERR Please specify at least one argument for this redis.call() call...",
+            "-ERR Please specify at least one argument for this redis lib call...",
         ),
         (
             "return redis.pcall('SET', {})",
             "-ERR Lua redis lib command arguments must be strings or integers",
         ),
     ]);
+}
+
+#[test]
+fn resp3_and_typed_tables() {
+    check(&[
+        ("redis.setresp(3) return {true, false}", "[Boolean(true) Boolean(false)]"),
+        ("return {true, false}", "[:1 nil]"),
+        ("redis.setresp(3) return type(redis.call('NULL'))", "nil after NULL"),
+        ("redis.setresp(3) return redis.call('MAP').map.f", "v after MAP"),
+        ("return redis.call('MAP')", "[f v] after MAP"),
+        ("redis.setresp(4)", "-ERR RESP version must be 2 or 3. script: ..."),
+        ("return {map = {a = 1}}", r#"Map([(Bulk(b"a"), Integer(1))])"#),
+        ("return {set = {a = false}}", r#"Set([Bulk(b"a")])"#),
+        ("return {double = 0.1}", r#"Double(b"0.10000000000000001")"#),
+        ("return {big_number = '1\\n2'}", r#"BigNumber(b"1 2")"#),
+        (
+            "return {verbatim_string = {format = 'md', string = 'x'}}",
+            r#"VerbatimAs([109, 100, 32], b"x")"#,
+        ),
+        ("return {7, double = '1', map = 1}", "[:7]"),
+    ]);
+}
+
+#[test]
+fn errors_name_the_call_in_the_script() {
+    let caught = |call: &str| format!("return select(2, pcall(function()\n{call} end))");
+    for (call, expected) in [
+        ("bit.band(1, {})", "bad argument #2 to 'band' (number expected, got table)"),
+        ("local f = bit.bnot f()", "bad argument #1 to 'f' (number expected, got no value)"),
+        (
+            "local s = '%d' s:format('x')",
+            "bad argument #1 to 'format' (number expected, got string)",
+        ),
+        ("table.insert({}, 1, 2, 3)", "wrong number of arguments to 'insert'"),
+        ("cjson.decode('[1')", "Expected comma or array end but found T_END at character 3"),
+    ] {
+        let expected = format!("user_script:2: {expected}");
+        assert_eq!(run(&caught(call)), expected.as_bytes().escape_ascii().to_string());
+    }
+    for (text, end) in [
+        ("local x = 1\nreturn redis.call('FAIL')", "on @user_script:2. after FAIL"),
+        ("local x = 1\nerror({err = 'MY error'})", "on @user_script:2."),
+        ("if true then return bit.bnot() end\nreturn bit.bnot(1)", "on @user_script:?."),
+        ("return select(2, pcall(cjson.decode, '')):sub(1, 8)", "Expected"),
+        ("return select(2, xpcall(redis.call, type))", "table"),
+        ("return select(2, pcall(string.gsub, 'a', 'a', function() error({7}) end))[1]", ":7"),
+    ] {
+        assert!(run(text).ends_with(end), "{text}: {}", run(text));
+    }
+}
+
+#[test]
+fn random_numbers_differ_unless_they_are_seeded() {
+    let draw = "return {math.random(1e9), math.random(1e9), math.random(1e9)}";
+    let mut scripts = scripts();
+    assert_ne!(run_in(&mut scripts, draw), run_in(&mut scripts, draw));
+    assert_ne!(run(draw), run(draw));
+    assert_eq!(run(&format!("math.randomseed(5) {draw}")), "[:524839580 :272854302 :788599469]");
+}
+
+#[test]
+fn libraries_are_tables() {
+    check(&[
+        ("return {type(redis), type(_G), type(rawget(redis, 'call'))}", "[table table function]"),
+        ("local n = 0 for _ in pairs(bit) do n = n + 1 end return n", ":12"),
+        ("return {type(next(struct)), getmetatable(bit) == nil}", "[string :1]"),
+        ("return getmetatable('').__index == string", ":1"),
+    ]);
+}
+
+#[test]
+fn only_the_flag_makes_a_script_read_only() {
+    assert!(crate::is_read_only(b"#!lua flags=allow-oom,no-writes\nreturn 1"));
+    assert!(!crate::is_read_only(b"#!lua flags=\nreturn 'no-writes'"));
 }
 
 #[test]
@@ -129,7 +216,7 @@ fn an_error_ends_a_script_that_does_not_catch_it() {
         ("error('told')", "-ERR user_script:1: told script: ..."),
         (
             "return 1 +",
-            "ended: ERR Error compiling script (new function): user_script:1: unexpected symbol \
+            "-ERR Error compiling script (new function): user_script:1: unexpected symbol \
                 near...",
         ),
     ]);
@@ -140,14 +227,14 @@ fn nothing_is_left_of_a_script() {
     check(&[
         ("x = 1", "-ERR user_script:1: Attempt to modify a readonly table..."),
         ("_G.x = 1", "-ERR user_script:1: Attempt to modify a readonly table..."),
-        ("rawset(_G, 'x', 1)", "-ERR user_script:1: bad argument #1 to 'rawset'..."),
+        ("rawset(_G, 'x', 1)", "-ERR Attempt to modify a readonly table..."),
         ("string.x = 1", "-ERR user_script:1: Attempt to modify a readonly table..."),
-        ("table.insert(math, 1)", "-ERR user_script:1: bad argument #1 to 'insert'..."),
+        ("table.insert(math, 1)", "-ERR Attempt to modify a readonly table..."),
         (
             "getmetatable('').__index = {}",
-            "-ERR user_script:1: attempt to index a boolean value...",
+            "-ERR user_script:1: Attempt to modify a readonly table...",
         ),
-        ("setmetatable(_G, {})", "-ERR user_script:1: bad argument #1 to 'setmetatable'..."),
+        ("setmetatable(_G, {})", "-ERR Attempt to modify a readonly table..."),
         ("redis.call = nil", "-ERR user_script:1: Attempt to modify a readonly table..."),
         ("KEYS[1] = 'x' return KEYS[1]", "x"),
         ("return KEYS[1]", "k1"),
@@ -156,74 +243,15 @@ fn nothing_is_left_of_a_script() {
             "-ERR [string \"x = 1 return 2\"]:1: Attempt to modify...",
         ),
         ("return loadstring('return 2')()", ":2"),
-        ("local r = math.random(1000) math.randomseed(5) return r == math.random(1000)", "nil"),
+        ("select(2, pairs(bit)).band = nil", "-ERR user_script:1: Attempt to modify..."),
+        ("cjson.encode_number_precision(2) return cjson.encode(1.234)", "1.2"),
+        ("return cjson.encode(1.234)", "1.234"),
     ]);
-    let random = "return {math.random(1000000), math.random(1000000)}";
-    assert_eq!(run(random), run(random));
     let text = "local s = '' for _, name in ipairs({'io', 'os', 'debug', 'package', 'require', \
-        'dofile', 'loadfile', 'print', 'coroutine', 'getfenv', 'setfenv', 'newproxy', 'module'}) \
+        'dofile', 'loadfile', 'print', 'getfenv', 'setfenv', 'newproxy', 'module'}) \
         do if pcall(loadstring('return ' .. name)) then s = s .. name end end return s";
     assert_eq!(run(text), "");
-    assert_eq!(run("return string.dump == nil and loadstring('\\27Lua') == nil"), ":1");
-}
-
-#[test]
-fn what_takes_too_much_is_ended() {
-    let pattern = "string.rep('a', 30000), string.rep('a-', 20) .. 'b'";
-    for endless in [
-        "while true do end",
-        "while true do pcall(function() while true do end end) end",
-        "local function f() pcall(f) end while true do f() end",
-        "while true do table.sort({3, 2, 1}) end",
-        "xpcall(function() while true do end end, function() while true do end end)",
-        "local function f() xpcall(f, f) end while true do f() end",
-        "while true do string.rep('x', 1000000) end",
-        &format!("return string.find({pattern})"),
-        &format!("return string.gsub({pattern}, 'x')"),
-        "for _ in string.gmatch(string.rep('a', 30000), string.rep('a*', 20) .. 'b') do end",
-    ] {
-        assert_eq!(run(endless), format!("ended: {}", crate::bounds::TOO_LONG), "{endless}");
-    }
-    check(&[
-        ("return string.rep('x', 100000000)", "-ERR not enough memory..."),
-        (
-            "local t = {} while true do t[#t + 1] = string.rep('x', 4000000) .. #t end",
-            "-ERR not enough memory...",
-        ),
-        ("return string.rep('x', 2000)", "ended: ERR the answer of the script is too long"),
-        ("local t = {} t[1] = t return t", "ended: ERR the answer of the script is..."),
-        (
-            "local function f() return 1 + f() end return f()",
-            "-ERR user_script:1: stack overflow...",
-        ),
-        (
-            "return (string.gsub(string.rep('x', 100), 'x', string.rep('y', 1000000)))",
-            "-ERR not enough memory...",
-        ),
-        ("return 1", ":1"),
-    ]);
-}
-
-#[test]
-fn no_call_leaves_the_interpreter_without_room() {
-    let long = "-ERR too many...";
-    check(&[
-        ("return unpack({}, 0, 2147483647)", long),
-        ("return unpack({}, -2147483648, 2147483647)", long),
-        ("return cmsgpack.unpack(string.rep('\\161a', 9000))", "-ERR too many return values..."),
-        ("return struct.unpack(string.rep('b', 9000), string.rep('a', 9000))", "-ERR too many..."),
-        ("return cmsgpack.pack(unpack({}, 1, 7000))", long),
-        ("return redis.call('ECHO', unpack({}, 1, 7000))", "-ERR Lua redis lib command arg..."),
-        (
-            "return (string.gsub(string.rep('a', 30000), '.*', string.rep('%0', 30000)))",
-            "-ERR not enough memory...",
-        ),
-        ("local t = {} for n = 1, 50000 do t[n] = string.gmatch('a', 'a') end return #t", ":50000"),
-        ("return #{pcall(unpack, {}, 1, 7000)}", ":1"),
-        ("return loadstring(string.rep(' ', 70000))", "nil"),
-        ("return 1", ":1"),
-    ]);
-    assert_eq!(run(&" ".repeat(70_000)), "ended: ERR a script has at most 65536 bytes");
+    assert_eq!(run("return loadstring('\\27Lua') == nil"), ":1");
 }
 
 #[test]

@@ -19,7 +19,7 @@ const UNDECLARED: &str = "ERR a script uses the keys that it names among KEYS, a
 
 /// Runs scripts; the interpreter is made for the first one.
 #[derive(Debug, Default)]
-pub(super) struct ScriptRunner(Option<Scripts<Run>>);
+pub(super) struct ScriptRunner(Option<Scripts>);
 
 /// One run of a script.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ struct Run {
 }
 
 impl ScriptRunner {
-    fn scripts(&mut self) -> Result<&mut Scripts<Run>, String> {
+    fn scripts(&mut self) -> Result<&mut Scripts, String> {
         if self.0.is_none() {
             self.0 = Some(Scripts::new()?);
         }
@@ -67,8 +67,8 @@ impl ScriptRunner {
         let draft = Draft::read(keys, space)?;
         let reads_only = spec.kind == Kind::Read || scripting::is_read_only(&text);
         let is_disk_full = space.is_disk_full();
-        let run = Run { draft, hash, limits, reads_only, is_disk_full };
-        let (reply, run) = self.scripts()?.run(&script, limits.max_reply_bytes, run)?;
+        let mut run = Run { draft, hash, limits, reads_only, is_disk_full };
+        let reply = self.scripts()?.run(&script, limits.max_reply_bytes, &mut run)?;
         run.draft.apply(space);
         Ok(match reply {
             // Else a router would take it for one of ours, and send the script again.
@@ -81,9 +81,9 @@ impl ScriptRunner {
 }
 
 impl Host for Run {
-    fn call(&mut self, command: Command) -> Reply {
+    fn call(&mut self, command: Command) -> Result<Reply, String> {
         let outcome = self.try_call(&command);
-        outcome.unwrap_or_else(|failure| Reply::Error(failure.into_text()))
+        Ok(outcome.unwrap_or_else(|failure| Reply::Error(failure.into_text())))
     }
 }
 

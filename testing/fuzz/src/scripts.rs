@@ -18,13 +18,13 @@ const READERS: &str = "local all = ARGV[1] pcall(cmsgpack.unpack, all) pcall(cjs
 struct Nobody;
 
 impl Host for Nobody {
-    fn call(&mut self, _: Command) -> Reply {
-        Reply::Null
+    fn call(&mut self, _: Command) -> Result<Reply, String> {
+        Ok(Reply::Null)
     }
 }
 
 thread_local! {
-    static SCRIPTS: RefCell<Option<Scripts<Nobody>>> = const { RefCell::new(None) };
+    static SCRIPTS: RefCell<Option<Scripts>> = const { RefCell::new(None) };
 }
 
 /// Whatever data a script reads, the script goes on.
@@ -33,8 +33,8 @@ pub(crate) fn data(bytes: &[u8]) {
         let scripts = scripts.get_or_insert_with(|| Scripts::new().expect("an interpreter"));
         let text = Bytes::from_static(READERS.as_bytes());
         let script = Script { text: &text, keys: Vec::new(), arguments: vec![bytes] };
-        let answer = scripts.run(&script, 100, Nobody).map(|(reply, _)| reply);
-        // A pattern may take longer than a script has.
+        let answer = scripts.run(&script, 100, &mut Nobody);
+        // The input may exceed a limit, for example with a pattern that backtracks.
         assert!(answer.is_err() || answer == Ok(Reply::Integer(1)), "{answer:?}");
     });
 }

@@ -83,6 +83,8 @@ bugs! {
     ExecChecksFirstCommand = "exec-checks-first-command",
     /// A script runs where its first key is served, and others are being handed over.
     ScriptChecksFirstKey = "script-checks-first-key",
+    /// A script that runs out of memory fails with an ordinary error, and keeps its writes.
+    ScriptOutOfMemoryCommits = "script-out-of-memory-commits",
     /// What a command writes goes to disk one by one, so that a crash leaves a part of it.
     WritesApart = "writes-apart",
     /// Keys are served while they move to the slots of their hash tags.

@@ -52,6 +52,7 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::ServeMovingTags
         | Bug::WritesApart
         | Bug::ServeWithoutLease => &[Unit("kvnode::executor")],
+        Bug::ScriptOutOfMemoryCommits => &[Unit("scripting")],
         Bug::AnswerBeforeCommit
         | Bug::TailCountsAtStart
         | Bug::FillSkipsLastWrites

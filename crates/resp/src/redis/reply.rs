@@ -33,6 +33,14 @@ pub enum Reply {
     Set(Vec<Reply>),
     /// A text to be read by people.
     Verbatim(String),
+    /// A verbatim string with the three bytes that name its format, such as `mkd`.
+    VerbatimAs([u8; 3], Bytes),
+    /// A floating-point number, as text.
+    Double(Bytes),
+    /// An integer of any size, as text without line breaks.
+    BigNumber(Bytes),
+    /// True or false.
+    Boolean(bool),
 }
 
 impl Reply {
@@ -64,7 +72,11 @@ impl Reply {
     /// About as many bytes as it takes, here and on its way.
     pub fn n_bytes(&self) -> usize {
         let n_held = match self {
-            Self::Bulk(text) | Self::Status(text) => text.len(),
+            Self::Bulk(text)
+            | Self::Status(text)
+            | Self::VerbatimAs(_, text)
+            | Self::Double(text)
+            | Self::BigNumber(text) => text.len(),
             Self::Error(text) => text.len(),
             Self::Verbatim(text) => text.len(),
             Self::Array(values) | Self::Set(values) => values.iter().map(Self::n_bytes).sum(),
@@ -103,6 +115,10 @@ impl Reply {
                 values.iter().for_each(|value| value.encode(out, protocol));
             }
             Self::Verbatim(text) => encode::verbatim(out, protocol, text),
+            Self::VerbatimAs(format, text) => encode::verbatim_as(out, protocol, *format, text),
+            Self::Double(text) => encode::number(out, protocol, b',', text),
+            Self::BigNumber(text) => encode::number(out, protocol, b'(', text),
+            Self::Boolean(value) => encode::boolean(out, protocol, *value),
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use bytes::{Bytes, BytesMut};
 
+use crate::redis::Reply;
 use crate::{Limits, Protocol, ProtocolError, Value, encode};
 
 fn parse(frame: &[u8]) -> Result<Value, ProtocolError> {
@@ -59,6 +60,33 @@ fn parsing_goes_as_deep_as_the_decoder() {
     let limit = Limits::default().max_reply_depth;
     assert!(parse(&nested(limit)).is_ok());
     assert_eq!(parse(&nested(limit + 1)), Err(ProtocolError::InvalidReply("too deeply nested")));
+}
+
+#[test]
+fn a_relayed_reply_converts_to_what_a_server_would_send_directly() {
+    for (reply, resp2, resp3) in [
+        (Reply::Double("1.5".into()), "$3\r\n1.5\r\n", ",1.5\r\n"),
+        (Reply::BigNumber("12".into()), "$2\r\n12\r\n", "(12\r\n"),
+        (Reply::Boolean(true), ":1\r\n", "#t\r\n"),
+        (Reply::Boolean(false), ":0\r\n", "#f\r\n"),
+        (Reply::VerbatimAs(*b"mkd", "a".into()), "$1\r\na\r\n", "=5\r\nmkd:a\r\n"),
+        (Reply::Set(vec![Reply::Null]), "*1\r\n$-1\r\n", "~1\r\n_\r\n"),
+        (Reply::Array(vec![Reply::Boolean(true)]), "*1\r\n:1\r\n", "*1\r\n#t\r\n"),
+        (Reply::NullArray, "*-1\r\n", "_\r\n"),
+        (Reply::text("\r\n#t"), "$4\r\n\r\n#t\r\n", "$4\r\n\r\n#t\r\n"),
+    ] {
+        let mut relayed = BytesMut::new();
+        reply.encode(&mut relayed, Protocol::Resp3WithResp2Nulls);
+        assert_eq!(Value::is_resp2(&relayed), relayed == resp2, "{reply:?}");
+        let value = parse(&relayed).unwrap();
+        for (protocol, expected) in
+            [(Protocol::Resp2, resp2), (Protocol::Resp2WithMaps, resp2), (Protocol::Resp3, resp3)]
+        {
+            let expected = expected.as_bytes().escape_ascii().to_string();
+            assert_eq!(written(|out| reply.encode(out, protocol)), expected);
+            assert_eq!(written(|out| value.encode(out, protocol)), expected);
+        }
+    }
 }
 
 #[test]

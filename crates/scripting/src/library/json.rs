@@ -1,186 +1,148 @@
 //! Pure. `cjson`: values as JSON, and back.
 
-use std::fmt;
-use std::sync::Arc;
+mod decode;
+mod encode;
 
-use mlua::{Lua, Table, Value};
-use serde::Deserializer;
-use serde::de::{DeserializeSeed, Error as _, MapAccess, SeqAccess, Visitor};
+use mlua::{IntoLua, Lua, Value};
 
-use super::{MAX_RESULT_BYTES, places};
-use crate::bounds::Bounds;
-use crate::convert::number_text;
+use super::{Call, Library};
+use crate::convert::c_string;
+use crate::failure::Failure;
+use crate::number::LUA_DIGITS;
 
-/// The deepest table in tables; `serde_json` reads as deep.
-const MAX_DEPTH: usize = 128;
-/// An array may have twice as many places as values, or so many.
-const MAX_SPARSE_PLACES: usize = 10;
+/// The values of a switch, by their numbers. Only `encode_invalid_numbers` has the third.
+const SWITCH: [&str; 3] = ["off", "on", "null"];
+const OFF: i32 = 0;
+const ON: i32 = 1;
 
-pub(super) fn library(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Table> {
-    let cjson = lua.create_table()?;
-    let at_hand = Arc::clone(bounds);
-    let encode = move |lua: &Lua, value: Value| {
-        let mut text = Vec::new();
-        write(&mut text, &value, 0, &at_hand).map_err(mlua::Error::runtime)?;
-        lua.create_string(text)
-    };
-    cjson.set("encode", lua.create_function(encode)?)?;
-    let at_hand = Arc::clone(bounds);
-    let decode = move |lua: &Lua, text: mlua::String| {
-        let text = text.as_bytes();
-        let mut deserializer = serde_json::Deserializer::from_slice(&text);
-        let value = Json(lua, &at_hand).deserialize(&mut deserializer);
-        let value = value.and_then(|value| deserializer.end().map(|()| value));
-        value.map_err(|error| mlua::Error::runtime(format!("invalid JSON: {error}")))
-    };
-    cjson.set("decode", lua.create_function(decode)?)?;
-    cjson.set("null", Value::NULL)?;
-    // There is no buffer to keep.
-    cjson.set("encode_keep_buffer", lua.create_function(|_, keeps: Option<bool>| Ok(keeps))?)?;
-    Ok(cjson)
+/// What a script has chosen. In Redis a setting outlives the script; here it must not, because the
+/// next script may run on another shard.
+#[derive(Clone, Copy, Debug)]
+struct Settings {
+    /// Whether an array that is too sparse becomes an object, or an error.
+    sparse_convert: i32,
+    /// An array is too sparse if it is so many times longer than it has values; 0: never.
+    sparse_ratio: i32,
+    /// An array up to this length is never too sparse.
+    sparse_safe: i32,
+    encode_max_depth: i32,
+    decode_max_depth: i32,
+    number_precision: i32,
+    /// Has no effect.
+    keep_buffer: i32,
+    /// Whether NaN and infinity are written.
+    encode_invalid_numbers: i32,
+    /// Whether what only C takes for a number is read.
+    decode_invalid_numbers: i32,
 }
 
-fn write(text: &mut Vec<u8>, value: &Value, depth: usize, bounds: &Bounds) -> Result<(), String> {
-    bounds.step()?;
-    if text.len() > MAX_RESULT_BYTES {
-        return Err("not enough memory".to_owned());
-    }
-    match value {
-        Value::Nil => text.extend(b"null"),
-        value if value.is_null() => text.extend(b"null"),
-        Value::Boolean(value) => text.extend(value.to_string().bytes()),
-        Value::Integer(number) => text.extend(number.to_string().bytes()),
-        Value::Number(number) if number.is_finite() => {
-            text.extend(number_text(*number, 14).bytes());
-        }
-        Value::Number(_) => {
-            return Err("Cannot serialise number: must not be NaN or Inf".to_owned());
-        }
-        Value::String(value) => write_string(text, &value.as_bytes()),
-        Value::Table(_) if depth == MAX_DEPTH => {
-            return Err(format!("Cannot serialise, excessive depth ({})", MAX_DEPTH + 1));
-        }
-        Value::Table(table) => write_table(text, table, depth, bounds)?,
-        other => {
-            return Err(format!("Cannot serialise {}: type not supported", other.type_name()));
-        }
-    }
-    Ok(())
+const DEFAULTS: Settings = Settings {
+    sparse_convert: OFF,
+    sparse_ratio: 2,
+    sparse_safe: 10,
+    encode_max_depth: 1_000,
+    decode_max_depth: 1_000,
+    number_precision: LUA_DIGITS as i32,
+    keep_buffer: ON,
+    encode_invalid_numbers: OFF,
+    decode_invalid_numbers: ON,
+};
+
+/// What a setting may be.
+#[derive(Clone, Copy, Debug)]
+enum Domain {
+    /// So many of the values of a switch.
+    Switch(usize),
+    /// From one integer to another.
+    Integers(i32, i32),
 }
 
-fn write_table(
-    text: &mut Vec<u8>,
-    table: &Table,
-    depth: usize,
-    bounds: &Bounds,
-) -> Result<(), String> {
-    let read = |error: mlua::Error| error.to_string();
-    if let Some((n_values, n_places)) = places(table).filter(|(n_values, _)| *n_values > 0) {
-        if n_places > MAX_SPARSE_PLACES && n_places > 2 * n_values {
-            return Err("Cannot serialise table: excessively sparse array".to_owned());
-        }
-        for place in 1..=n_places {
-            text.push(if place == 1 { b'[' } else { b',' });
-            write(text, &table.raw_get(place).map_err(read)?, depth + 1, bounds)?;
-        }
-        text.push(b']');
-        return Ok(());
+/// One argument of a function that changes settings.
+type Parameter = (fn(&mut Settings) -> &mut i32, Domain);
+
+const BOOLEAN: Domain = Domain::Switch(2);
+const COUNT: Domain = Domain::Integers(0, i32::MAX);
+const DEPTH: Domain = Domain::Integers(1, i32::MAX);
+const PRECISION: Domain = Domain::Integers(1, LUA_DIGITS as i32);
+const SETTERS: [(&str, &[Parameter]); 7] = [
+    (
+        "encode_sparse_array",
+        &[
+            (|it| &mut it.sparse_convert, BOOLEAN),
+            (|it| &mut it.sparse_ratio, COUNT),
+            (|it| &mut it.sparse_safe, COUNT),
+        ],
+    ),
+    ("encode_max_depth", &[(|it| &mut it.encode_max_depth, DEPTH)]),
+    ("decode_max_depth", &[(|it| &mut it.decode_max_depth, DEPTH)]),
+    ("encode_number_precision", &[(|it| &mut it.number_precision, PRECISION)]),
+    ("encode_keep_buffer", &[(|it| &mut it.keep_buffer, BOOLEAN)]),
+    ("encode_invalid_numbers", &[(|it| &mut it.encode_invalid_numbers, Domain::Switch(3))]),
+    ("decode_invalid_numbers", &[(|it| &mut it.decode_invalid_numbers, BOOLEAN)]),
+];
+
+pub(super) fn install(cjson: &Library<'_>) -> mlua::Result<()> {
+    cjson.add("encode", |call| encode::encode(only_argument(call)?, settings(call.lua)))?;
+    cjson.add("decode", |call| decode::decode(only_argument(call)?, settings(call.lua)))?;
+    for (name, parameters) in SETTERS {
+        cjson.add(name, move |call| configure(call, parameters))?;
     }
-    text.push(b'{');
-    for (n, pair) in table.pairs::<Value, Value>().enumerate() {
-        let (name, value) = pair.map_err(read)?;
-        if n > 0 {
-            text.push(b',');
-        }
-        match name {
-            Value::String(name) => write_string(text, &name.as_bytes()),
-            Value::Integer(number) => write_string(text, number.to_string().as_bytes()),
-            Value::Number(number) => write_string(text, number_text(number, 14).as_bytes()),
-            _ => {
-                return Err("Cannot serialise table: table key must be a number or string".into());
-            }
-        }
-        text.push(b':');
-        write(text, &value, depth + 1, bounds)?;
-    }
-    text.push(b'}');
-    Ok(())
+    cjson.table.set("null", Value::NULL)?;
+    cjson.table.set("_NAME", "cjson")?;
+    cjson.table.set("_VERSION", "2.1.0")
 }
 
-fn write_string(text: &mut Vec<u8>, value: &[u8]) {
-    text.push(b'"');
-    for byte in value {
-        match byte {
-            b'"' | b'\\' | b'/' => text.extend([b'\\', *byte]),
-            0x08 => text.extend(br"\b"),
-            0x0c => text.extend(br"\f"),
-            b'\n' => text.extend(br"\n"),
-            b'\r' => text.extend(br"\r"),
-            b'\t' => text.extend(br"\t"),
-            0..0x20 | 0x7f => text.extend(format!("\\u{byte:04x}").bytes()),
-            _ => text.push(*byte),
-        }
-    }
-    text.push(b'"');
+/// Gives the next script the default settings.
+pub(crate) fn reset_settings(lua: &Lua) {
+    lua.remove_app_data::<Settings>();
 }
 
-/// Makes values of Lua while it reads, so that their memory is bounded.
-#[derive(Clone, Copy)]
-struct Json<'a>(&'a Lua, &'a Bounds);
+fn settings(lua: &Lua) -> Settings {
+    lua.app_data_ref().map_or(DEFAULTS, |settings| *settings)
+}
 
-impl<'de> DeserializeSeed<'de> for Json<'_> {
-    type Value = Value;
-
-    fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<Value, D::Error> {
-        self.1.step().map_err(D::Error::custom)?;
-        deserializer.deserialize_any(self)
+fn only_argument<'a, 'b>(call: &'a Call<'b>) -> Result<&'a Call<'b>, Failure> {
+    match call.arguments.len() {
+        1 => Ok(call),
+        _ => Err(Failure::bad_argument(1, "expected 1 argument")),
     }
 }
 
-impl<'de> Visitor<'de> for Json<'_> {
-    type Value = Value;
-
-    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("JSON")
+/// Changes the settings whose arguments are not nil, and returns all of them.
+fn configure(call: &Call<'_>, parameters: &[Parameter]) -> Result<mlua::MultiValue, Failure> {
+    if call.arguments.len() > parameters.len() {
+        return Err(Failure::bad_argument(parameters.len() + 1, "found too many arguments"));
     }
-
-    fn visit_bool<E>(self, value: bool) -> Result<Value, E> {
-        Ok(Value::Boolean(value))
-    }
-
-    fn visit_i64<E>(self, value: i64) -> Result<Value, E> {
-        Ok(Value::Number(value as f64))
-    }
-
-    fn visit_u64<E>(self, value: u64) -> Result<Value, E> {
-        Ok(Value::Number(value as f64))
-    }
-
-    fn visit_f64<E>(self, value: f64) -> Result<Value, E> {
-        Ok(Value::Number(value))
-    }
-
-    fn visit_unit<E>(self) -> Result<Value, E> {
-        Ok(Value::NULL)
-    }
-
-    fn visit_str<E: serde::de::Error>(self, value: &str) -> Result<Value, E> {
-        self.0.create_string(value).map(Value::String).map_err(E::custom)
-    }
-
-    fn visit_seq<A: SeqAccess<'de>>(self, mut values: A) -> Result<Value, A::Error> {
-        let table = self.0.create_table().map_err(A::Error::custom)?;
-        while let Some(value) = values.next_element_seed(self)? {
-            table.raw_push(value).map_err(A::Error::custom)?;
+    let (mut settings, mut results) = (settings(call.lua), mlua::MultiValue::new());
+    for (position, (field, domain)) in (1..).zip(parameters) {
+        if !call.value(position).is_nil() {
+            *field(&mut settings) = parse_setting(call, position, *domain)?;
+            call.lua.set_app_data(settings);
         }
-        Ok(Value::Table(table))
+        results.push_back(match (domain, *field(&mut settings)) {
+            (Domain::Integers(..), value) => Value::Integer(value.into()),
+            (Domain::Switch(_), value @ (OFF | ON)) => Value::Boolean(value == ON),
+            (Domain::Switch(_), _) => "null".into_lua(call.lua)?,
+        });
     }
+    Ok(results)
+}
 
-    fn visit_map<A: MapAccess<'de>>(self, mut pairs: A) -> Result<Value, A::Error> {
-        let table = self.0.create_table().map_err(A::Error::custom)?;
-        while let Some((name, value)) = pairs.next_entry_seed(self, self)? {
-            table.raw_set(name, value).map_err(A::Error::custom)?;
+fn parse_setting(call: &Call<'_>, position: usize, domain: Domain) -> Result<i32, Failure> {
+    match (domain, call.value(position)) {
+        (Domain::Integers(min, max), _) => {
+            let value = Some(call.integer(position)? as i32).filter(|it| (min..=max).contains(it));
+            let reason = || format!("expected integer between {min} and {max}");
+            value.ok_or_else(|| Failure::bad_argument(1, reason()))
         }
-        Ok(Value::Table(table))
+        (Domain::Switch(_), Value::Boolean(value)) => Ok((*value).into()),
+        (Domain::Switch(n_values), _) => {
+            let name = call.string(position)?;
+            let name = name.as_bytes();
+            let name = c_string(&name);
+            let value = (0..).zip(SWITCH).take(n_values).find(|(_, it)| it.as_bytes() == name);
+            let reason = || [b"invalid option '", name, b"'"].concat();
+            value.map(|(value, _)| value).ok_or_else(|| Failure::bad_argument(position, reason()))
+        }
     }
 }

@@ -1,264 +1,324 @@
--- Takes Lua's own globals and the libraries of Redis. Returns the table of what scripts see, the one
--- that is global to them, which nobody can change, and what runs a script. `look` ends one that has
--- had its time. The last two are bounds.
-local lua, libraries, look, max_values, max_text_bytes = ...
-local error, getmetatable, loadstring, newproxy = lua.error, lua.getmetatable, lua.loadstring, lua.newproxy
-local pcall, select, unpack = lua.pcall, lua.select, lua.unpack
-local setmetatable, tonumber, tostring, type = lua.setmetatable, lua.tonumber, lua.tostring, lua.type
-local byte, match, concat = lua.string.byte, lua.string.match, lua.table.concat
+-- Builds what scripts see from Lua's own globals and the functions in Rust (see library.rs), and
+-- returns their globals, the function that runs one, and the metatable of the sentinel.
+--
+-- A function that scripts call must not tail-call another Lua function that can raise an error:
+-- errors.rs needs its frame to find the caller.
+local libraries, internal, bound_functions, make_redis = ...
 
-local function refuse()
-  error('Attempt to modify a readonly table', 2)
+local assert, error, select, tonumber, type = assert, error, select, tonumber, type
+local getmetatable, setmetatable, unpack, xpcall = getmetatable, setmetatable, unpack, xpcall
+local byte, concat, modf = string.byte, table.concat, math.modf
+local max_values, unsupported = internal.max_values, internal.unsupported
+local null = libraries.cjson.null
+
+-- The globals of scripts.
+local offered = {
+  assert = assert, error = error, gcinfo = gcinfo, ipairs = ipairs, rawequal = rawequal,
+  select = select, tonumber = tonumber, tostring = tostring, type = type, _VERSION = _VERSION,
+}
+-- The state of the running script: call_host, is_resp3 and tail_call_line.
+local running = {}
+-- Lua 5.1 has no read-only tables, so scripts get empty proxies. These are their contents.
+local contents = {}
+local READ_ONLY = 'Attempt to modify a readonly table'
+
+local function pack(...)
+  return { n = select('#', ...), ... }
 end
 
--- Reads like the table. No function of Lua can write to it, as it is none.
-local function readonly(table)
-  local proxy = newproxy(true)
-  local metatable = getmetatable(proxy)
-  metatable.__index, metatable.__newindex, metatable.__metatable = table, refuse, false
-  return proxy
+local function is_string_or_number(value)
+  return type(value) == 'string' or type(value) == 'number'
 end
 
-local offered = {}
-for _, name in lua.ipairs({
-  'assert', 'error', 'getmetatable', 'ipairs', 'next', 'pairs', 'rawequal', 'rawget', 'rawset',
-  'select', 'setmetatable', 'tonumber', 'tostring', 'type', '_VERSION',
-}) do
-  offered[name] = lua[name]
-end
-
--- That of Lua writes past its stack where the number of results overflows.
-function offered.unpack(list, first, last)
-  first, last = first or 1, last or #list
-  if not (last - first < 8000) then
-    error('too many results to unpack', 2)
+local function unsupported_function(name)
+  return function()
+    unsupported(name)
   end
-  return unpack(list, first, last)
 end
 
--- What a function of the server throws is an object; scripts expect text.
-local function readable(thrown)
-  if type(thrown) == 'table' and type(lua.rawget(thrown, 'err')) == 'string' then
-    return thrown.err
+---------------------------------------------------------------------------------------------------
+-- Functions in Rust
+
+local function wrap(native)
+  return function(...)
+    if select('#', ...) > max_values then
+      internal.abort_values()
+    end
+    return select(2, assert(native(...)))
   end
-  if type(thrown) ~= 'userdata' then
+end
+
+for library_name, natives in pairs(libraries) do
+  local library = rawget(_G, library_name) or {}
+  for name, value in pairs(natives) do
+    library[name] = type(value) == 'function' and wrap(value) or value
+  end
+  libraries[library_name] = library
+end
+libraries.table = table
+bound_functions(internal, pack, is_string_or_number, contents, READ_ONLY)
+offered.unpack = _G.unpack
+
+libraries.cjson.new = unsupported_function('cjson.new')
+string.dump = unsupported_function('string.dump')
+libraries.coroutine = {}
+for name in pairs(coroutine) do
+  libraries.coroutine[name] = unsupported_function('coroutine.' .. name)
+end
+
+---------------------------------------------------------------------------------------------------
+-- Garbage collection
+
+-- An object that nothing refers to. Each collection finalizes it, and it leaves a successor.
+local prototype = newproxy(true)
+local sentinel = setmetatable({}, { __mode = 'v' })
+
+-- Also needed after an error, which may have interrupted the finalizer.
+local function ensure_sentinel()
+  sentinel[1] = sentinel[1] or newproxy(prototype)
+end
+
+getmetatable(prototype).__gc = function()
+  internal.after_collection()
+  ensure_sentinel()
+end
+
+-- Scripts can collect, but not stop or tune the collector.
+local tuning = { setpause = 200, setstepmul = 200 }
+function offered.collectgarbage(...)
+  local option, value = ...
+  if option == 'stop' or option == 'restart' then
+    return 0
+  elseif tuning[option] then
+    local previous = tuning[option]
+    tuning[option] = modf(tonumber(value) or 0)
+    return previous
+  end
+  return collectgarbage(...)
+end
+
+---------------------------------------------------------------------------------------------------
+-- Errors
+
+-- The names of library functions, by function.
+local names = {}
+
+local function on_error(thrown)
+  if type(thrown) == 'userdata' and thrown ~= null then
     return thrown
   end
-  return match(tostring(thrown), '^runtime error: ([^\n]*)') or tostring(thrown)
+  return internal.record_error(thrown, names, running.tail_call_line)
 end
 
--- Lua's own `pcall` has room for few results.
-local function packed(call, ...)
-  local function pack(...)
-    return { n = select('#', ...), ... }
-  end
-  return pack(call(...))
-end
-
-function offered.pcall(call, ...)
-  local is_done, results = pcall(packed, call, ...)
+-- The only place that catches errors. Returns true and the result of `body`, or false and the
+-- record of its error. An abort, which is a userdata, goes on.
+local function protect(body)
+  local is_done, result = xpcall(body, on_error)
   if is_done then
-    return true, unpack(results, 1, results.n)
+    return true, result
+  elseif type(result) == 'table' then
+    ensure_sentinel()
+    return false, result
+  elseif type(result) == 'userdata' then
+    error(result, 0)
+  elseif result == 'not enough memory' then
+    -- Lua bypasses the handler for this one, so no script can fake it.
+    internal.abort_memory()
   end
-  -- Else a loop could catch for ever what is to end it.
-  look()
-  return false, readable(results)
+  internal.abort_stack()
 end
 
--- Lua's own calls the handler where the error is, which may be in the hook; nothing ends it there.
-function offered.xpcall(call, handler)
-  local is_done, results = pcall(packed, call)
-  if is_done then
-    return true, unpack(results, 1, results.n)
+local function spread(values)
+  if values.n > internal.max_c_values - 3 then
+    internal.abort_values()
   end
-  look()
-  local _, told = pcall(handler, readable(results))
-  look()
-  return false, readable(told)
+  return unpack(values, 1, values.n)
 end
 
-local function first(script)
-  return (script())
+local function identity(value)
+  return value
 end
 
--- Whether a script ends by itself, and its answer or what it throws.
-local function run(script)
-  return pcall(first, script)
-end
-
--- These would go on in C, where no hook looks at the time.
-local sort, insert = lua.table.sort, lua.table.insert
-function lua.table.sort(list, compare)
-  look()
-  sort(list, function(a, b)
-    if compare then
-      return compare(a, b)
-    end
-    return a < b
+-- The results come in a table, because Lua's own xpcall has room for few. `identity` keeps the name
+-- of our variable out of error messages.
+local function protect_call(callee, ...)
+  local arguments = pack(...)
+  return protect(function()
+    return pack(identity(callee)(spread(arguments)))
   end)
 end
 
-function lua.table.insert(list, place, ...)
-  if type(list) ~= 'table' then
-    error("bad argument #1 to 'insert' (table expected, got " .. type(list) .. ')', 2)
+function offered.pcall(...)
+  local is_done, result = protect_call(...)
+  if is_done then
+    return true, spread(result)
+  elseif type(result.value) ~= 'table' then
+    return false, result.value
   end
-  local number = select('#', ...) > 0 and tonumber(place)
-  if number and not (number >= 0 and number < 2 ^ 31) then
-    error("bad argument #2 to 'insert' (position out of bounds)", 2)
+  -- Redis unwraps an error table, and leaves the field behind if that is no message.
+  local message = result.value.err
+  if is_string_or_number(message) then
+    return false, message
   end
-  return insert(list, place, ...)
+  return false, result.value, message
 end
 
-function lua.table.foreachi(list, call)
-  for place = 1, #list do
-    local result = call(place, list[place])
-    if result ~= nil then
-      return result
-    end
+-- The handler runs after the stack has unwound: at the error it could be inside of the hook, where
+-- no time limit applies.
+function offered.xpcall(...)
+  local callee, handler = ...
+  if select('#', ...) < 2 then
+    error("bad argument #2 to 'xpcall' (value expected)")
   end
+  local is_done, result = protect_call(callee)
+  if is_done then
+    return true, spread(result)
+  elseif type(handler) ~= 'function' then
+    return false, 'error in error handling'
+  end
+  is_done, result = protect_call(handler, result.value)
+  if not is_done then
+    unsupported('an error in the handler of xpcall')
+  end
+  return false, result[1]
 end
 
-function lua.table.foreach(list, call)
-  for name, value in lua.next, list do
-    local result = call(name, value)
-    if result ~= nil then
-      return result
-    end
-  end
+---------------------------------------------------------------------------------------------------
+-- Read-only tables
+
+-- What getmetatable says of a proxy.
+local metatables = {}
+
+local function refuse()
+  error(READ_ONLY)
 end
 
-local next_match = lua.string.gmatch
-function lua.string.gmatch(text, pattern)
-  -- Here `^` means itself.
-  if byte(pattern) == 94 then
-    pattern = '%' .. pattern
-  end
-  local place = 0
-  local function found(next_place, ...)
-    place = next_place
-    return ...
-  end
-  return function()
-    return found(next_match(text, pattern, place))
-  end
+local function read_only(content)
+  local metatable = { __index = content, __newindex = refuse, [internal.read_only_mark] = true }
+  local proxy = setmetatable({}, metatable)
+  contents[proxy] = content
+  return proxy
 end
-lua.string.gfind = lua.string.gmatch
 
--- Each argument may be a reference, and there is room for few.
-local function few(call)
+-- For the functions that ignore metatables.
+local function reading(raw)
   return function(...)
-    if select('#', ...) > max_values then
-      error('too many arguments', 2)
+    local content = contents[(...)]
+    if content then
+      return raw(content, select(2, ...))
     end
-    return call(...)
+    return raw(...)
   end
 end
-libraries.struct.pack, libraries.cmsgpack.pack = few(libraries.struct.pack), few(libraries.cmsgpack.pack)
-for _, name in lua.ipairs({ 'band', 'bor', 'bxor' }) do
-  libraries.bit[name] = few(libraries.bit[name])
-end
 
-function offered.collectgarbage()
-  return 0
-end
-
--- Compiled code could do anything, and a long text takes long to compile.
-function offered.loadstring(text, name)
-  if type(text) ~= 'string' or byte(text) == 27 then
-    return nil, 'only text can be loaded'
+local function writing(raw)
+  return function(...)
+    if contents[(...)] then
+      error(READ_ONLY, 0)
+    end
+    return raw(...)
   end
-  look()
-  if #text > max_text_bytes then
-    return nil, 'the text is too long'
-  end
-  return loadstring(text, name)
 end
 
-function offered.load(next_piece, name)
+offered.next, offered.rawget = reading(next), reading(rawget)
+offered.rawset, offered.setmetatable = writing(rawset), writing(setmetatable)
+
+local pairs = pairs
+function offered.pairs(...)
+  if contents[(...)] then
+    return offered.next, (...), nil
+  end
+  return pairs(...)
+end
+
+function offered.getmetatable(...)
+  if contents[(...)] then
+    return metatables[(...)]
+  end
+  return getmetatable(...)
+end
+
+---------------------------------------------------------------------------------------------------
+-- Loading code
+
+local function compile(text, name)
+  if #text > internal.max_text_bytes then
+    internal.abort_text_size()
+  end
+  internal.check_time()
+  -- Bytecode could do anything. After a space it is a syntax error, as in Redis.
+  local chunk, message = loadstring(byte(text) == 27 and ' ' .. text or text, name)
+  if chunk then
+    return chunk
+  elseif message == 'not enough memory' then
+    internal.abort_memory()
+  end
+  return nil, message
+end
+
+function offered.loadstring(...)
+  local text, name = ...
+  if type(text) ~= 'string' or not (name == nil or is_string_or_number(name)) then
+    -- An argument error, or a number, which is no bytecode.
+    return loadstring(...)
+  end
+  return compile(text, name or text)
+end
+
+function offered.load(...)
+  local read, name = ...
+  if type(read) ~= 'function' or not (name == nil or is_string_or_number(name)) then
+    return load(...)
+  end
   local pieces = {}
-  for piece in next_piece do
-    if piece == '' then
-      break
+  while true do
+    local is_done, result = protect_call(read)
+    if not is_done then
+      return nil, result.value
+    elseif result[1] == nil or result[1] == '' then
+      return compile(concat(pieces), name or '=(load)')
+    elseif not is_string_or_number(result[1]) then
+      return nil, 'reader function must return a string'
     end
-    pieces[#pieces + 1] = piece
-  end
-  return offered.loadstring(concat(pieces), name)
-end
-
-local redis = libraries.redis
-local call, log = redis.call, redis.log
-
--- Few words go as they are, which is faster than a table.
-local max_direct_words = 16
-local function ask(...)
-  local n_words = select('#', ...)
-  if n_words > max_direct_words then
-    return call(n_words, { ... })
-  end
-  return call(n_words, nil, ...)
-end
-
-function redis.call(...)
-  local is_error, reply = ask(...)
-  if is_error then
-    local _, place = pcall(error, '', 3)
-    reply.line = tonumber(match(place, ':(%d+): $'))
-    error(reply, 0)
-  end
-  return reply
-end
-
-function redis.pcall(...)
-  local _, reply = ask(...)
-  return reply
-end
-
-function redis.log(level, ...)
-  log(level, concat({ ... }, ' '))
-end
-
-function redis.error_reply(text)
-  return { err = match(text, '^%-?(.*)$') }
-end
-
-function redis.status_reply(text)
-  return { ok = text }
-end
-
-function redis.replicate_commands()
-  return true
-end
-
-function redis.setresp(version)
-  if version ~= 2 and version ~= 3 then
-    error('RESP version must be 2 or 3.', 2)
+    pieces[#pieces + 1] = result[1]
   end
 end
 
-function redis.set_repl() end
-function redis.breakpoint()
-  return false
-end
-function redis.debug() end
+---------------------------------------------------------------------------------------------------
+-- The globals
 
-redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
-redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
-redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = '7.0.15', 0x0007000f
-
-for name, library in lua.pairs(libraries) do
-  offered[name] = readonly(library)
+libraries.redis = make_redis(internal, running, pack, is_string_or_number)
+libraries._G = offered
+for _, library in pairs(libraries) do
+  for name, value in pairs(library) do
+    names[value] = name
+  end
 end
-for _, name in lua.ipairs({ 'math', 'string', 'table' }) do
-  offered[name] = readonly(lua[name])
+names[string.gmatch] = 'gmatch'
+for name, library in pairs(libraries) do
+  offered[name] = read_only(library)
 end
 offered.server = offered.redis
-offered._G = readonly(offered)
-getmetatable('').__metatable = false
 
-setmetatable(offered, {
-  __index = function(_, name)
-    error("Script attempted to access nonexistent global variable '" .. tostring(name) .. "'", 2)
-  end,
-})
-local globals = setmetatable({}, { __index = offered, __newindex = refuse, __metatable = false })
-return offered, globals, run
+local function missing_global(_, name)
+  if not is_string_or_number(name) then
+    error('Second argument to luaProtectedTableError must be a string or number')
+  end
+  error("Script attempted to access nonexistent global variable '" .. name .. "'")
+end
+setmetatable(offered, { __index = missing_global })
+metatables[offered._G] = read_only({ __index = missing_global })
+getmetatable('').__metatable = read_only({ __index = offered.string })
+
+local function run(script, line, host, keys, arguments)
+  running.call_host, running.is_resp3, running.tail_call_line = host, false, line
+  offered.KEYS, offered.ARGV = keys, arguments
+  ensure_sentinel()
+  local is_done, result = protect(function()
+    return (script())
+  end)
+  offered.KEYS, offered.ARGV = nil, nil
+  return result, not is_done and result or nil, running.is_resp3
+end
+
+return offered._G, run, getmetatable(prototype)

@@ -1,58 +1,50 @@
-//! Pure. `math.random`, which gives every run of a script the same numbers. That of Lua is shared
-//! by the whole process.
+//! Shell. `math.random` with Redis' generator, POSIX `lrand48`, so that a seed gives the same
+//! numbers as there. Lua's own generator is shared by the whole process.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use mlua::{Lua, Table, Value};
+use shell::rng::{OsRng, Rng};
 
-/// Where every script begins.
-const SEED: u64 = 0x9e37_79b9_7f4a_7c15;
+use super::{Call, Library};
+use crate::failure::Failure;
 
-/// The numbers of an interpreter. Cheap to clone.
-#[derive(Clone, Debug)]
-pub(crate) struct Random(Arc<AtomicU64>);
+const MULTIPLIER: u64 = 0x5_DEEC_E66D;
+const INCREMENT: u64 = 0xB;
+const STATE_MASK: u64 = (1 << 48) - 1;
+/// The low 16 bits of the state after seeding.
+const SEED_PADDING: u64 = 0x330E;
 
-impl Random {
-    pub(crate) fn new() -> Self {
-        Self(Arc::new(AtomicU64::new(SEED)))
+/// As in Redis, the sequence goes on from one script to the next. Unlike there, it starts at
+/// random: else all shards, and each of them after every restart, would draw the same numbers.
+pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
+    let state = Arc::new(AtomicU64::new(OsRng.next_u64()));
+    let seeded = Arc::clone(&state);
+    math.add("randomseed", move |call| {
+        let seed = call.integer(1)? as u32;
+        seeded.store(u64::from(seed) << 16 | SEED_PADDING, Ordering::Relaxed);
+        Ok(())
+    })?;
+    math.add("random", move |call| {
+        let last = state.load(Ordering::Relaxed);
+        let next = last.wrapping_mul(MULTIPLIER).wrapping_add(INCREMENT) & STATE_MASK;
+        state.store(next, Ordering::Relaxed);
+        let drawn = (next >> 17) as i32 % i32::MAX;
+        scale(call, f64::from(drawn) / f64::from(i32::MAX))
+    })
+}
+
+/// Maps a number from 0 to below 1 to the interval that the arguments name.
+fn scale(call: &Call<'_>, fraction: f64) -> Result<f64, Failure> {
+    let (low, high) = match call.arguments.len() {
+        0 => return Ok(fraction),
+        1 => (1, call.integer(1)? as i32),
+        2 => (call.integer(1)? as i32, call.integer(2)? as i32),
+        _ => return Err(Failure::error("wrong number of arguments")),
+    };
+    if low > high {
+        return Err(Failure::bad_argument(call.arguments.len(), "interval is empty"));
     }
-
-    /// Begins anew.
-    pub(crate) fn reset(&self) {
-        self.0.store(SEED, Ordering::Relaxed);
-    }
-
-    /// The next number, from 0 to below 1 (splitmix64).
-    fn next(&self) -> f64 {
-        let state = self.0.fetch_add(SEED, Ordering::Relaxed);
-        let mixed = (state ^ state >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        ((mixed ^ mixed >> 31) >> 11) as f64 / (1_u64 << 53) as f64
-    }
-
-    /// Puts its functions in the place of Lua's.
-    pub(super) fn install(&self, lua: &Lua) -> mlua::Result<()> {
-        let math: Table = lua.globals().get("math")?;
-        let numbers = self.clone();
-        let random = move |_: &Lua, (first, last): (Option<f64>, Option<f64>)| {
-            let next = numbers.next();
-            let (first, last) = match (first, last) {
-                (None, _) => return Ok(next),
-                (Some(last), None) => (1.0, last.floor()),
-                (Some(first), Some(last)) => (first.floor(), last.floor()),
-            };
-            if first > last {
-                return Err(mlua::Error::runtime("bad argument to 'random' (interval is empty)"));
-            }
-            Ok(first + (next * (last - first + 1.0)).floor())
-        };
-        math.set("random", lua.create_function(random)?)?;
-        let numbers = self.clone();
-        let seed = move |_: &Lua, seed: f64| {
-            numbers.0.store(seed.to_bits() ^ SEED, Ordering::Relaxed);
-            Ok(Value::Nil)
-        };
-        math.set("randomseed", lua.create_function(seed)?)
-    }
+    let width = high.wrapping_sub(low).wrapping_add(1);
+    Ok((fraction * f64::from(width)).floor() + f64::from(low))
 }

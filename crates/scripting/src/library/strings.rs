@@ -1,242 +1,171 @@
-//! Shell. The functions of `string` that look for something: those of Lua can take for ever.
+//! Pure. The functions of `string` whose versions in Lua can take for ever.
 
-use std::sync::Arc;
+use mlua::{MultiValue, Value};
 
-use mlua::{Lua, MultiValue, Table, Value};
-
-use super::MAX_RESULT_BYTES;
-use crate::bounds::Bounds;
+use super::{Call, Library};
+use crate::bounds::Buffer;
+use crate::convert::c_string;
+use crate::failure::{Abort, Failure};
+use crate::limits::MAX_BUFFER_BYTES;
 use crate::pattern::{Capture, Matcher};
 
-type Text = mlua::String;
+/// Where a match begins and ends in the text.
+type Span = (usize, usize);
 
-/// Puts bounded functions in the place of Lua's, and removes what gives compiled code away.
-pub(super) fn replace(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<()> {
-    let string: Table = lua.globals().get("string")?;
-    string.set("dump", Value::Nil)?;
-    string.set("rep", lua.create_function(repeat)?)?;
-    let used = Arc::clone(bounds);
-    let find = lua.create_function(
-        move |lua, (text, pattern, from, is_plain): (Text, Text, Option<i64>, Option<bool>)| {
-            search(lua, &used, (&text, &pattern), from, Some(is_plain.unwrap_or(false)))
-        },
-    )?;
-    string.set("find", find)?;
-    let used = Arc::clone(bounds);
-    let find = move |lua: &Lua, (text, pattern, from): (Text, Text, Option<i64>)| {
-        search(lua, &used, (&text, &pattern), from, None)
-    };
-    string.set("match", lua.create_function(find)?)?;
-    let used = Arc::clone(bounds);
-    // The prelude makes `gmatch` of it: a function that kept the texts would keep references.
-    let step = move |lua: &Lua, (text, pattern, from): (Text, Text, usize)| {
-        next_match(lua, &used, (&text, &pattern), from)
-    };
-    string.set("gmatch", lua.create_function(step)?)?;
-    let used = Arc::clone(bounds);
-    let gsub = move |lua: &Lua, (text, pattern, by, max): (Text, Text, Value, Option<i64>)| {
-        substitute(lua, &used, (&text, &pattern), &by, max)
-    };
-    string.set("gsub", lua.create_function(gsub)?)
+/// The prelude makes `gmatch`, and `gsub` with a function or a table, out of `next_match`. That way
+/// no Rust frame holds memory or references while the script runs.
+pub(super) fn install(string: &Library<'_>, internal: &Library<'_>) -> mlua::Result<()> {
+    string.add("rep", repeat)?;
+    string.add("find", |call| search(call, true))?;
+    string.add("match", |call| search(call, false))?;
+    internal.add("gsub", substitute)?;
+    internal.add("gsub_arguments", gsub_arguments)?;
+    internal.add("gmatch_arguments", |call| Ok((call.string(1)?, call.string(2)?)))?;
+    internal.add("next_match", next_match)
 }
 
-/// `string.rep`, where Lua adds one by one.
-fn repeat(lua: &Lua, (text, n_times): (Text, i64)) -> mlua::Result<Text> {
-    let n_times = usize::try_from(n_times).unwrap_or(0);
-    let text = text.as_bytes();
-    if text.len().checked_mul(n_times).is_none_or(|n_bytes| n_bytes > MAX_RESULT_BYTES) {
-        return Err(mlua::Error::runtime("not enough memory"));
+fn repeat(call: &Call<'_>) -> Result<Value, Failure> {
+    let text = call.string(1)?;
+    let n_times = usize::try_from(call.integer(2)? as i32).unwrap_or(0);
+    if text.as_bytes().len() * n_times > MAX_BUFFER_BYTES {
+        return Err(Abort::Memory.into());
     }
-    lua.create_string(text.repeat(n_times))
+    Ok(call.new_string(&text.as_bytes().repeat(n_times))?)
 }
 
-fn nothing() -> MultiValue {
-    vec![Value::Nil].into()
-}
-
-/// `string.find`, with whether the pattern is plain text, or `string.match`.
-fn search(
-    lua: &Lua,
-    bounds: &Bounds,
-    (text, pattern): (&Text, &Text),
-    from: Option<i64>,
-    finds: Option<bool>,
-) -> mlua::Result<MultiValue> {
+/// `string.find`, which also returns where the match is, or `string.match`.
+fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
+    let (text, pattern, from) = (call.string(1)?, call.string(2)?, call.integer_or(3, 1)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let from = from.unwrap_or(1);
-    let n_bytes = i64::try_from(text.len()).unwrap_or(i64::MAX);
-    let from = if from < 0 { (n_bytes + from).max(0) } else { (from - 1).clamp(0, n_bytes) };
-    let from = usize::try_from(from).unwrap_or(0);
-    let place =
-        |start: usize, end: usize| [Value::Integer(start as i64 + 1), Value::Integer(end as i64)];
-    let is_plain = finds == Some(true)
-        || finds.is_some() && !pattern.iter().any(|byte| b"^$*+?.([%-".contains(byte));
-    if is_plain {
-        let found = memchr::memmem::find(text.get(from..).unwrap_or_default(), &pattern);
-        let found = found.map(|start| place(from + start, from + start + pattern.len()));
-        return Ok(found.map_or_else(nothing, |place| place.into_iter().collect()));
+    let length = text.len() as i64;
+    let from = (if from < 0 { length + from } else { from - 1 }).clamp(0, length) as usize;
+    let positions = |(start, end): Span| [start + 1, end].map(|at| Value::Integer(at as i64));
+    let nothing = || MultiValue::from_vec(vec![Value::Nil]);
+
+    let wants_plain = !matches!(call.value(4), Value::Nil | Value::Boolean(false));
+    let is_special = |byte: &u8| b"^$*+?.([%-".contains(byte);
+    if is_find && (wants_plain || !c_string(&pattern).iter().any(is_special)) {
+        let found = memchr::memmem::find(text.split_at(from).1, &pattern);
+        let span = found.map(|start| (from + start, from + start + pattern.len()));
+        return Ok(span.map_or_else(nothing, |span| positions(span).into_iter().collect()));
     }
-    let mut matcher = Matcher::new(&text, &pattern, bounds);
-    let Some((start, end)) = matcher.find(from).map_err(mlua::Error::runtime)? else {
-        return Ok(nothing());
-    };
-    let mut values: Vec<Value> = Vec::new();
-    if finds.is_some() {
-        values.extend(place(start, end));
+    let mut matcher = Matcher::new(&text, &pattern, call.bounds);
+    let Some(span) = matcher.find(from)? else { return Ok(nothing()) };
+    let mut values = MultiValue::new();
+    if is_find {
+        values.extend(positions(span));
     }
-    if finds.is_none() || !matcher.captures.is_empty() {
-        values.extend(caught(lua, &text, &matcher.captures, (start, end))?);
+    if !is_find || !matcher.captures.is_empty() {
+        push_captures(call, &mut values, &text, &matcher.captures, span)?;
     }
-    Ok(values.into())
+    Ok(values)
 }
 
-/// The captures of a match, or all of it where there are none.
-fn caught(
-    lua: &Lua,
+/// Takes a text, a pattern and an offset from 0. Returns the offsets at which the next match begins
+/// and ends, and its captures; or nothing.
+fn next_match(call: &Call<'_>) -> Result<MultiValue, Failure> {
+    let (text, pattern) = (call.string(1)?, call.string(2)?);
+    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
+    let (mut matcher, mut values) = (Matcher::new(&text, &pattern, call.bounds), MultiValue::new());
+    if let Some((start, end)) = matcher.find(call.integer(3)? as usize)? {
+        values.extend([start, end].map(|at| Value::Integer(at as i64)));
+        push_captures(call, &mut values, &text, &matcher.captures, (start, end))?;
+    }
+    Ok(values)
+}
+
+fn push_captures(
+    call: &Call<'_>,
+    values: &mut MultiValue,
     text: &[u8],
     captures: &[Capture],
-    (start, end): (usize, usize),
-) -> mlua::Result<Vec<Value>> {
-    let whole = [Capture::Text(start, end)];
-    let captures = if captures.is_empty() { &whole } else { captures };
-    captures.iter().map(|capture| value_of(lua, text, *capture)).collect()
-}
-
-fn value_of(lua: &Lua, text: &[u8], capture: Capture) -> mlua::Result<Value> {
-    match capture {
-        Capture::Text(start, end) => {
-            lua.create_string(text.get(start..end).unwrap_or_default()).map(Value::String)
-        }
-        Capture::Position(place) => Ok(Value::Integer(place as i64)),
-        Capture::Open(_) => Err(mlua::Error::runtime("unfinished capture")),
+    span: Span,
+) -> Result<(), Failure> {
+    for index in 0..captures.len().max(1) {
+        values.push_back(match captured(text, captures, span, index)? {
+            Captured::Text(text) => call.new_string(text)?,
+            Captured::Position(position) => Value::Integer(position as i64),
+        });
     }
+    Ok(())
 }
 
-/// A step of `string.gmatch`: where the next one begins, and what was found from this place on.
-fn next_match(
-    lua: &Lua,
-    bounds: &Bounds,
-    (text, pattern): (&Text, &Text),
-    from: usize,
-) -> mlua::Result<MultiValue> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let mut matcher = Matcher::new(&text, &pattern, bounds);
-    let found = if from > text.len() { Ok(None) } else { matcher.find(from) };
-    let Some((start, end)) = found.map_err(mlua::Error::runtime)? else {
-        return Ok(vec![Value::Integer(text.len() as i64 + 1)].into());
+enum Captured<'a> {
+    Text(&'a [u8]),
+    Position(usize),
+}
+
+/// A capture by its index from 0. The first of a pattern that has none is the whole match.
+fn captured<'a>(
+    text: &'a [u8],
+    captures: &[Capture],
+    whole: Span,
+    index: usize,
+) -> Result<Captured<'a>, Failure> {
+    let (start, end) = match captures.get(index) {
+        Some(Capture::Text(start, end)) => (*start, *end),
+        Some(Capture::Position(position)) => return Ok(Captured::Position(*position)),
+        Some(Capture::Open(_)) => return Err(Failure::error("unfinished capture")),
+        None if index == 0 => whole,
+        None => return Err(Failure::error("invalid capture index")),
     };
-    let mut values = caught(lua, &text, &matcher.captures, (start, end))?;
-    let next = if end == start { end + 1 } else { end };
-    values.insert(0, Value::Integer(next as i64));
-    Ok(values.into())
+    Ok(Captured::Text(text.get(start..end).unwrap_or_default()))
 }
 
-/// `string.gsub`.
-fn substitute(
-    lua: &Lua,
-    bounds: &Bounds,
-    (text, pattern): (&Text, &Text),
-    by: &Value,
-    max: Option<i64>,
-) -> mlua::Result<(Text, i64)> {
-    let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
-    let mut matcher = Matcher::new(&text, &pattern, bounds);
-    let (mut result, mut at, mut n_found) = (Vec::new(), 0, 0);
-    while max.is_none_or(|max| n_found < max) {
-        let found = matcher.find_here(at).map_err(mlua::Error::runtime)?;
-        if let Some(end) = found {
-            n_found += 1;
-            let whole = text.get(at..end).unwrap_or_default();
-            let _held = bounds.hold(result.len()).map_err(mlua::Error::runtime)?;
-            let new = replacement(lua, bounds, &text, &matcher.captures, (at, end), by)?;
-            result.extend_from_slice(new.as_deref().unwrap_or(whole));
-            if result.len() > MAX_RESULT_BYTES {
-                return Err(mlua::Error::runtime("not enough memory"));
-            }
-        }
-        match found {
-            Some(end) if end > at => at = end,
-            _ => match text.get(at) {
-                Some(byte) => {
-                    result.push(*byte);
-                    at += 1;
-                }
-                None => break,
-            },
-        }
-        if matcher.is_anchored {
-            break;
-        }
-    }
-    result.extend_from_slice(text.get(at..).unwrap_or_default());
-    Ok((lua.create_string(result)?, n_found))
+/// The text and the pattern of `string.gsub`, and the most matches that it replaces.
+fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), Failure> {
+    let (text, pattern) = (call.string(1)?, call.string(2)?);
+    let max = call.integer_or(4, i32::MAX.into())? as i32;
+    let is_anchored = pattern.as_bytes().starts_with(b"^");
+    Ok((text, pattern, if is_anchored { max.min(1) } else { max }))
 }
 
-/// What comes in the place of a match; `None` where it stays.
-fn replacement(
-    lua: &Lua,
-    bounds: &Bounds,
+/// `string.gsub` with a string as the replacement.
+fn substitute(call: &Call<'_>) -> Result<(mlua::String, i32), Failure> {
+    let (text, pattern, max) = gsub_arguments(call)?;
+    let template = call.lua.coerce_string(call.value(3).clone())?;
+    let template =
+        template.ok_or_else(|| Failure::bad_argument(3, "string/function/table expected"))?;
+    let (text, pattern, template) = (text.as_bytes(), pattern.as_bytes(), template.as_bytes());
+    let (mut matcher, mut n_matches) = (Matcher::new(&text, &pattern, call.bounds), 0);
+    let result = call.build_string(|out| {
+        let (mut from, mut copied) = (0, 0);
+        while n_matches < max
+            && let Some((start, end)) = matcher.find(from)?
+        {
+            out.push(text.get(copied..start).unwrap_or_default())?;
+            expand(out, &template, &text, &matcher.captures, (start, end))?;
+            (from, copied) = (end.max(start + 1), end);
+            n_matches += 1;
+        }
+        Ok(out.push(text.split_at(copied).1)?)
+    })?;
+    Ok((result, n_matches))
+}
+
+/// Writes a template with the captures in the place of `%1` and the like.
+fn expand(
+    out: &mut Buffer<'_>,
+    mut template: &[u8],
     text: &[u8],
     captures: &[Capture],
-    (start, end): (usize, usize),
-    by: &Value,
-) -> mlua::Result<Option<Vec<u8>>> {
-    let found = caught(lua, text, captures, (start, end))?;
-    let new: Value = match by {
-        Value::Function(function) => {
-            // One of C has no hook.
-            bounds.look(0).map_err(mlua::Error::runtime)?;
-            function.call(MultiValue::from_vec(found))?
-        }
-        Value::Table(table) => table.get(found.into_iter().next().unwrap_or(Value::Nil))?,
-        by => {
-            let by = lua.coerce_string(by.clone())?.ok_or_else(|| {
-                mlua::Error::runtime("bad argument #3 to 'gsub' (string/function/table expected)")
-            })?;
-            return filled(lua, bounds, &by.as_bytes(), text, &found, (start, end)).map(Some);
-        }
-    };
-    if matches!(new, Value::Nil | Value::Boolean(false)) {
-        return Ok(None);
-    }
-    let kind = new.type_name();
-    match lua.coerce_string(new)? {
-        Some(new) => Ok(Some(new.as_bytes().to_vec())),
-        None => Err(mlua::Error::runtime(format!("invalid replacement value (a {kind})"))),
-    }
-}
-
-/// A text with the captures in the place of `%1` and the like.
-fn filled(
-    lua: &Lua,
-    bounds: &Bounds,
-    by: &[u8],
-    text: &[u8],
-    found: &[Value],
-    (start, end): (usize, usize),
-) -> mlua::Result<Vec<u8>> {
-    let mut result = Vec::with_capacity(by.len());
-    let mut rest = by;
-    while let Some(place) = memchr::memchr(b'%', rest) {
-        let (before, behind) = rest.split_at(place);
-        result.extend_from_slice(before);
-        match behind.get(1) {
-            Some(b'0') => result.extend(text.get(start..end).unwrap_or_default()),
-            Some(digit @ b'1'..=b'9') => {
-                let value = found.get(usize::from(digit - b'1')).cloned();
-                let value = value.ok_or_else(|| mlua::Error::runtime("invalid capture index"))?;
-                if let Some(value) = lua.coerce_string(value)? {
-                    result.extend_from_slice(&value.as_bytes());
+    (start, end): Span,
+) -> Result<(), Failure> {
+    while let Some(percent) = memchr::memchr(b'%', template) {
+        let (before, escape) = template.split_at(percent);
+        out.push(before)?;
+        // After a `%` at the very end, Lua reads the zero that terminates the string.
+        match escape.get(1).copied().unwrap_or(0) {
+            b'0' => out.push(text.get(start..end).unwrap_or_default())?,
+            digit @ b'1'..=b'9' => {
+                match captured(text, captures, (start, end), usize::from(digit - b'1'))? {
+                    Captured::Text(text) => out.push(text)?,
+                    Captured::Position(position) => out.push(position.to_string().as_bytes())?,
                 }
             }
-            other => result.extend(other),
+            other => out.push(&[other])?,
         }
-        bounds.step().map_err(mlua::Error::runtime)?;
-        if result.len() > MAX_RESULT_BYTES {
-            return Err(mlua::Error::runtime("not enough memory"));
-        }
-        rest = behind.get(2..).unwrap_or_default();
+        template = escape.get(2..).unwrap_or_default();
     }
-    result.extend_from_slice(rest);
-    Ok(result)
+    Ok(out.push(template)?)
 }

@@ -1,267 +1,238 @@
 //! Pure. `struct`: numbers and strings in the layout of C.
 
-use mlua::{Lua, MultiValue, Table, Value, Variadic};
+use mlua::{MultiValue, Value};
 
-use super::{MAX_RESULT_BYTES, MAX_RESULTS};
+use super::{Call, Library};
+use crate::bounds::{Bounds, Buffer};
+use crate::convert::c_string;
+use crate::failure::Failure;
+use crate::number::to_u64;
 
 /// The longest integer.
 const MAX_INTEGER_BYTES: usize = 32;
 /// To what numbers are aligned after `!` without a number.
 const NATIVE_ALIGNMENT: usize = 8;
 
-pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
-    let structs = lua.create_table()?;
-    structs.set("pack", lua.create_function(pack)?)?;
-    structs.set("unpack", lua.create_function(unpack)?)?;
-    structs
-        .set("size", lua.create_function(|_, format: mlua::String| size(&format.as_bytes()))?)?;
-    Ok(structs)
+pub(super) fn install(structs: &Library<'_>) -> mlua::Result<()> {
+    structs.add("pack", |call| call.build_string(|out| pack(call, out)))?;
+    structs.add("unpack", unpack)?;
+    structs.add("size", size)
 }
 
-fn error(text: impl Into<String>) -> mlua::Error {
-    mlua::Error::runtime(text.into())
-}
-
-/// One item of a format.
+/// One option of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Item {
     Integer {
-        n_bytes: usize,
         is_signed: bool,
     },
     Float,
     Double,
     /// Ends with a zero.
     String,
-    /// So many characters; 0: as many as there are, or as the number before says.
-    Characters(usize),
+    /// With a size of 0: as many as there are, or as the number before says.
+    Characters,
     Padding,
+    /// Any other byte, for [`Format::control`].
+    Control(u8),
 }
 
-/// Reads a format item by item.
+/// Reads a format option by option.
 struct Format<'a> {
     rest: &'a [u8],
+    bounds: &'a Bounds,
     is_little: bool,
     alignment: usize,
 }
 
 impl<'a> Format<'a> {
-    const fn new(rest: &'a [u8]) -> Self {
-        Self { rest, is_little: true, alignment: 1 }
+    fn new(text: &'a [u8], bounds: &'a Bounds) -> Self {
+        Self { rest: c_string(text), bounds, is_little: true, alignment: 1 }
     }
 
-    fn number(&mut self) -> mlua::Result<Option<usize>> {
+    fn number(&mut self, default: usize) -> Result<usize, Failure> {
         let n_digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (digits, rest) = self.rest.split_at(n_digits);
         self.rest = rest;
-        let digits = std::str::from_utf8(digits).ok().filter(|digits| !digits.is_empty());
-        let number = digits.map(str::parse).transpose();
-        number
-            .ok()
-            .filter(|n| n.is_none_or(|n| n <= MAX_RESULT_BYTES))
-            .ok_or_else(|| error("integral size overflow"))
-    }
-
-    fn integer_bytes(&mut self) -> mlua::Result<usize> {
-        let n_bytes = self.number()?.unwrap_or(4);
-        if (1..=MAX_INTEGER_BYTES).contains(&n_bytes) {
-            return Ok(n_bytes);
+        if digits.is_empty() {
+            return Ok(default);
         }
-        Err(error(format!("integral size {n_bytes} is larger than limit of {MAX_INTEGER_BYTES}")))
+        let number = str::from_utf8(digits).ok().and_then(|digits| digits.parse::<i32>().ok());
+        number.map(|it| it as usize).ok_or_else(|| Failure::error("integral size overflow"))
     }
 
-    fn next(&mut self) -> mlua::Result<Option<Item>> {
-        while let Some((option, rest)) = self.rest.split_first() {
-            self.rest = rest;
-            let integer = |n_bytes, is_signed| Ok(Some(Item::Integer { n_bytes, is_signed }));
-            match option {
-                b' ' => {}
-                b'<' | b'=' => self.is_little = true,
-                b'>' => self.is_little = false,
-                b'!' => {
-                    let alignment = self.number()?.unwrap_or(NATIVE_ALIGNMENT);
-                    if !alignment.is_power_of_two() {
-                        return Err(error("alignment is not a power of 2"));
-                    }
-                    self.alignment = alignment;
+    /// The next option, and its size in bytes.
+    fn next(&mut self) -> Result<Option<(Item, usize)>, Failure> {
+        self.bounds.charge(0)?;
+        let Some(&option) = self.rest.split_off_first() else { return Ok(None) };
+        let integer = Item::Integer { is_signed: option.is_ascii_lowercase() };
+        Ok(Some(match option {
+            b'b' | b'B' => (integer, 1),
+            b'h' | b'H' => (integer, 2),
+            b'l' | b'L' | b'T' => (integer, 8),
+            b'i' | b'I' => match self.number(4)? {
+                size @ ..=MAX_INTEGER_BYTES => (integer, size),
+                size => {
+                    return Err(Failure::error(format!(
+                        "integral size {size} is larger than limit of {MAX_INTEGER_BYTES}"
+                    )));
                 }
-                b'b' | b'B' => return integer(1, *option == b'b'),
-                b'h' | b'H' => return integer(2, *option == b'h'),
-                b'l' | b'L' => return integer(8, *option == b'l'),
-                b'T' => return integer(8, false),
-                b'i' | b'I' => {
-                    let n_bytes = self.integer_bytes()?;
-                    return integer(n_bytes, *option == b'i');
-                }
-                b'f' => return Ok(Some(Item::Float)),
-                b'd' | b'n' => return Ok(Some(Item::Double)),
-                b's' => return Ok(Some(Item::String)),
-                b'c' => return Ok(Some(Item::Characters(self.number()?.unwrap_or(1)))),
-                b'x' => return Ok(Some(Item::Padding)),
+            },
+            b'f' => (Item::Float, 4),
+            b'd' => (Item::Double, 8),
+            b's' => (Item::String, 0),
+            b'c' => (Item::Characters, self.number(1)?),
+            b'x' => (Item::Padding, 1),
+            other => (Item::Control(other), 0),
+        }))
+    }
+
+    /// Applies an option that sets the byte order or the alignment.
+    fn control(&mut self, option: u8) -> Result<(), Failure> {
+        match option {
+            b' ' => {}
+            b'<' | b'>' => self.is_little = option == b'<',
+            b'!' => match self.number(NATIVE_ALIGNMENT)? {
+                alignment if alignment.is_power_of_two() => self.alignment = alignment,
                 other => {
-                    return Err(error(format!("invalid format option '{}'", other.escape_ascii())));
+                    return Err(Failure::error(format!("alignment {other} is not a power of 2")));
                 }
+            },
+            _ => {
+                let reason = [b"invalid format option '", &[option][..], b"'"].concat();
+                return Err(Failure::bad_argument(1, reason));
             }
         }
-        Ok(None)
+        Ok(())
     }
 
-    /// How many bytes come before an item at this place, so that it is aligned.
-    fn gap(&self, item: Item, place: usize) -> usize {
-        let n_bytes = match item {
-            Item::Integer { n_bytes, .. } => n_bytes,
-            Item::Float => 4,
-            Item::Double => 8,
-            Item::String | Item::Characters(_) | Item::Padding => return 0,
-        };
-        let alignment = n_bytes.min(self.alignment);
-        if alignment.is_power_of_two() { place.next_multiple_of(alignment) - place } else { 0 }
+    /// How many bytes come before an item at this offset, so that it is aligned.
+    fn gap(&self, item: Item, size: usize, offset: usize) -> usize {
+        if size == 0 || item == Item::Characters {
+            return 0;
+        }
+        // Redis uses a mask also for sizes that are no power of two.
+        let mask = size.min(self.alignment) - 1;
+        (mask + 1 - (offset & mask)) & mask
     }
 
-    /// Brings bytes from little-endian into the order of the format, or back.
-    fn order<const N: usize>(&self, mut bytes: [u8; N]) -> [u8; N] {
+    /// The bits in so many bytes, padded with zeros.
+    fn encode(&self, bits: u64, size: usize) -> Vec<u8> {
+        let mut bytes = bits.to_le_bytes().to_vec();
+        bytes.resize(size, 0);
         if !self.is_little {
             bytes.reverse();
         }
         bytes
     }
+
+    /// The lowest 64 bits of a number.
+    fn decode(&self, bytes: &[u8]) -> u64 {
+        let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
+        if self.is_little { bytes.iter().rfold(0, append) } else { bytes.iter().fold(0, append) }
+    }
 }
 
-fn pack(
-    lua: &Lua,
-    (format, values): (mlua::String, Variadic<Value>),
-) -> mlua::Result<mlua::String> {
+fn pack(call: &Call<'_>, out: &mut Buffer<'_>) -> Result<(), Failure> {
+    let format = call.string(1)?;
     let format = format.as_bytes();
-    let (mut format, mut values) = (Format::new(&format), values.into_iter());
-    let mut bytes = Vec::new();
-    while let Some(item) = format.next()? {
-        bytes.resize(bytes.len() + format.gap(item, bytes.len()), 0);
-        if item == Item::Padding {
-            bytes.push(0);
-            continue;
+    let (mut format, mut position) = (Format::new(&format, call.bounds), 1);
+    while let Some((item, size)) = format.next()? {
+        out.push(&vec![0; format.gap(item, size, out.as_bytes().len())])?;
+        let is_string = matches!(item, Item::String | Item::Characters);
+        position += usize::from(!matches!(item, Item::Padding | Item::Control(_)));
+        if position > call.arguments.len() {
+            let expected = if is_string { "string" } else { "number" };
+            return Err(Failure::bad_argument(position, format!("{expected} expected, got nil")));
         }
-        let value = values.next().ok_or_else(|| error("bad argument to 'pack' (no value)"))?;
-        let number = || {
-            let number = lua.coerce_number(value.clone())?;
-            number.ok_or_else(|| error("bad argument to 'pack' (number expected)"))
-        };
-        match item {
-            Item::Integer { n_bytes, .. } => {
-                let number = number()?;
-                let whole =
-                    if number < 0.0 { (number as i64).cast_unsigned() } else { number as u64 };
-                let fill = if number < 0.0 { 0xff } else { 0 };
-                let mut integer = whole.to_le_bytes().to_vec();
-                integer.resize(n_bytes, fill);
-                if !format.is_little {
-                    integer.reverse();
-                }
-                bytes.extend(integer);
-            }
-            Item::Float => bytes.extend(format.order((number()? as f32).to_le_bytes())),
-            Item::Double => bytes.extend(format.order(number()?.to_le_bytes())),
-            Item::String | Item::Characters(_) | Item::Padding => {
-                let text = lua.coerce_string(value.clone())?;
-                let text = text.ok_or_else(|| error("bad argument to 'pack' (string expected)"))?;
+        let bits = match item {
+            Item::Integer { .. } => to_u64(call.number(position)?),
+            Item::Float => (call.number(position)? as f32).to_bits().into(),
+            Item::Double => call.number(position)?.to_bits(),
+            Item::Padding => 0,
+            Item::String | Item::Characters => {
+                let text = call.string(position)?;
                 let text = text.as_bytes();
-                let n_bytes = match item {
-                    Item::Characters(n_bytes) if n_bytes > 0 => n_bytes,
-                    _ => text.len(),
-                };
-                let text = text.get(..n_bytes);
-                bytes.extend(
-                    text.ok_or_else(|| error("bad argument to 'pack' (string too short)"))?,
-                );
-                if item == Item::String {
-                    bytes.push(0);
-                }
+                let text = if size == 0 { Some(&*text) } else { text.get(..size) };
+                out.push(
+                    text.ok_or_else(|| Failure::bad_argument(position + 1, "string too short"))?,
+                )?;
+                out.push(if item == Item::String { b"\0" } else { b"" })?;
+                continue;
             }
-        }
-        if bytes.len() > MAX_RESULT_BYTES {
-            return Err(error("not enough memory"));
-        }
+            Item::Control(option) => {
+                format.control(option)?;
+                continue;
+            }
+        };
+        out.push(&format.encode(bits, size))?;
     }
-    lua.create_string(bytes)
+    Ok(())
 }
 
-fn unpack(
-    lua: &Lua,
-    (format, bytes, from): (mlua::String, mlua::String, Option<usize>),
-) -> mlua::Result<MultiValue> {
+fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
+    let (format, bytes) = (call.string(1)?, call.string(2)?);
     let (format, bytes) = (format.as_bytes(), bytes.as_bytes());
-    let mut format = Format::new(&format);
-    let mut place =
-        from.unwrap_or(1).checked_sub(1).ok_or_else(|| error("offset must be 1 or greater"))?;
+    let mut format = Format::new(&format, call.bounds);
+    let offset = (call.integer_or(3, 1)? as usize).checked_sub(1);
+    let mut offset =
+        offset.ok_or_else(|| Failure::bad_argument(3, "offset must be 1 or greater"))?;
     let mut values = MultiValue::new();
-    let too_short = || error("data string too short");
-    while let Some(item) = format.next()? {
-        place += format.gap(item, place);
-        let rest = bytes.get(place..).ok_or_else(too_short)?;
-        let n_bytes = match item {
-            Item::Integer { n_bytes, .. } => n_bytes,
-            Item::Float => 4,
-            Item::Double => 8,
-            Item::Padding => 1,
-            Item::String => {
-                let end = rest.iter().position(|byte| *byte == 0);
-                end.ok_or_else(|| error("unfinished string in data"))?
-            }
-            Item::Characters(0) => {
-                let length = values.pop_back().and_then(|length| length.as_f64());
-                length.ok_or_else(|| error("format 'c0' needs a previous size"))? as usize
-            }
-            Item::Characters(n_bytes) => n_bytes,
-        };
-        let found = rest.get(..n_bytes).ok_or_else(too_short)?;
-        place += n_bytes + usize::from(item == Item::String);
-        let value = match item {
-            Item::Padding => continue,
-            Item::Integer { is_signed, .. } => Value::Number(integer(&format, found, is_signed)),
-            Item::Float => {
-                let bytes = found.first_chunk().copied().unwrap_or_default();
-                Value::Number(f32::from_le_bytes(format.order(bytes)).into())
-            }
-            Item::Double => {
-                let bytes = found.first_chunk().copied().unwrap_or_default();
-                Value::Number(f64::from_le_bytes(format.order(bytes)))
-            }
-            Item::String | Item::Characters(_) => Value::String(lua.create_string(found)?),
-        };
-        if values.len() == MAX_RESULTS {
-            return Err(error("too many return values at once"));
+    let too_short = || Failure::bad_argument(2, "data string too short");
+    while let Some((item, mut size)) = format.next()? {
+        offset = offset.wrapping_add(format.gap(item, size, offset));
+        let rest = bytes.get(offset..).ok_or_else(too_short)?;
+        if item == Item::Characters && size == 0 {
+            let previous = call.to_number(&values.pop_back().unwrap_or(Value::Nil))?;
+            let missing = || Failure::error("format 'c0' needs a previous size");
+            size = to_u64(previous.ok_or_else(missing)?) as usize;
+        } else if item == Item::String {
+            let missing = || Failure::error("unfinished string in data");
+            size = memchr::memchr(0, rest).ok_or_else(missing)? + 1;
         }
-        values.push_back(value);
+        let found = rest.get(..size).ok_or_else(too_short)?;
+        offset += size;
+        let value = match item {
+            Item::Integer { is_signed } => {
+                Value::Number(integer(format.decode(found), size, is_signed))
+            }
+            Item::Float => Value::Number(f32::from_bits(format.decode(found) as u32).into()),
+            Item::Double => Value::Number(f64::from_bits(format.decode(found))),
+            Item::String => call.new_string(c_string(found))?,
+            Item::Characters => call.new_string(found)?,
+            Item::Padding => continue,
+            Item::Control(option) => {
+                format.control(option)?;
+                continue;
+            }
+        };
+        call.push_result(&mut values, value)?;
     }
-    values.push_back(Value::Integer(place as i64 + 1));
+    values.push_back(Value::Integer(offset.wrapping_add(1) as i64));
     Ok(values)
 }
 
-/// Of more than eight bytes the lowest ones count.
-fn integer(format: &Format<'_>, bytes: &[u8], is_signed: bool) -> f64 {
-    let mut bytes = bytes.to_vec();
-    if !format.is_little {
-        bytes.reverse();
+/// The integer that was read from so many bytes.
+fn integer(bits: u64, size: usize, is_signed: bool) -> f64 {
+    if !is_signed {
+        return bits as f64;
     }
-    let is_negative = is_signed && bytes.last().is_some_and(|last| *last >= 0x80);
-    bytes.resize(8, if is_negative { 0xff } else { 0 });
-    let number = u64::from_le_bytes(bytes.first_chunk().copied().unwrap_or_default());
-    if is_signed { number.cast_signed() as f64 } else { number as f64 }
+    // Beyond eight bytes the shift wraps, as it does in Redis.
+    let sign = u64::MAX.wrapping_shl((size as u32 * 8).wrapping_sub(1));
+    (if bits & sign == 0 { bits } else { bits | sign }).cast_signed() as f64
 }
 
-fn size(format: &[u8]) -> mlua::Result<usize> {
-    let (mut format, mut size) = (Format::new(format), 0);
-    while let Some(item) = format.next()? {
-        size += format.gap(item, size);
-        size += match item {
-            Item::Integer { n_bytes, .. } => n_bytes,
-            Item::Float => 4,
-            Item::Double => 8,
-            Item::Padding => 1,
-            Item::Characters(n_bytes) if n_bytes > 0 => n_bytes,
-            Item::String | Item::Characters(_) => {
-                return Err(error("variable-size format in 'size'"));
-            }
-        };
+fn size(call: &Call<'_>) -> Result<usize, Failure> {
+    let format = call.string(1)?;
+    let format = format.as_bytes();
+    let (mut format, mut total) = (Format::new(&format, call.bounds), 0);
+    let not_fixed = |name| Failure::bad_argument(1, format!("option '{name}' has no fixed size"));
+    while let Some((item, size)) = format.next()? {
+        match item {
+            Item::String => return Err(not_fixed("s")),
+            Item::Characters if size == 0 => return Err(not_fixed("c0")),
+            Item::Control(option) if !option.is_ascii_alphanumeric() => format.control(option)?,
+            _ => total += format.gap(item, size, total) + size,
+        }
     }
-    Ok(size)
+    Ok(total)
 }

@@ -9,22 +9,29 @@ fn json() {
         ),
         (
             "return cjson.encode({[1] = 1, [30] = 2})",
-            "-ERR Cannot serialise table: excessively sparse array...",
+            "-ERR user_script:1: Cannot serialise table: excessively sparse array...",
         ),
-        ("return cjson.encode(0/0)", "-ERR Cannot serialise number: must not be NaN or Inf..."),
+        (
+            "return cjson.encode(0/0)",
+            "-ERR user_script:1: Cannot serialise number: must not be NaN or Inf...",
+        ),
         (
             "local t = {} t.t = t return cjson.encode(t)",
-            "-ERR Cannot serialise, excessive depth...",
+            "-ERR user_script:1: Cannot serialise, excessive nesting (1001)...",
         ),
         (
             r#"local v = cjson.decode('{"a":[1,null,"\\u00e9"],"b":{"c":1e3}}')
                return {v.a[1], v.a[2] == cjson.null, v.a[3], v.b.c}"#,
             r"[:1 :1 \xc3\xa9 :1000]",
         ),
-        ("return cjson.decode('[1')", "-ERR invalid JSON..."),
+        ("return cjson.decode('[1')", "-ERR user_script:1: Expected comma or array end..."),
+        ("return cjson.decode('1700000000.0009997') == 1700000000.0009997", ":1"),
+        ("return cjson.decode('[0x10, +1, 010, 1.e1]')", "[:16 :1 :10 :10]"),
+        (r#"return cjson.decode('"\255\\ud83d\\ude00"')"#, r"\xff\xf0\x9f\x98\x80"),
+        ("return cjson.encode({1e15, 123456789012345})", "[1e+15,1.2345678901234e+14]"),
         (
             "return cjson.decode(string.rep('[', 100000))",
-            "-ERR invalid JSON: recursion limit exceeded...",
+            "-ERR user_script:1: Found too many nested data structures (1001)...",
         ),
     ]);
 }
@@ -44,12 +51,11 @@ fn message_pack() {
         ),
         ("return {cmsgpack.unpack_one(cmsgpack.pack(1, 2, 3), 1)}", "[:2 :2]"),
         ("return {cmsgpack.unpack_limit(cmsgpack.pack(1, 2, 3), 5)}", "[:-1 :1 :2 :3]"),
-        ("return cmsgpack.unpack('\\222\\255\\255')", "-ERR Missing bytes in input...."),
-        ("return cmsgpack.unpack('\\193')", "-ERR Bad data format in input..."),
         (
-            "return cmsgpack.unpack(string.rep('\\145', 100000))",
-            "-ERR Bad data format in input....",
+            "return cmsgpack.unpack('\\222\\255\\255')",
+            "-ERR user_script:1: Missing bytes in input....",
         ),
+        ("return cmsgpack.unpack('\\193')", "-ERR user_script:1: Bad data format in input..."),
     ]);
 }
 
@@ -66,9 +72,12 @@ fn structs() {
         ),
         ("return {struct.unpack('Bc0', '\\3abcd')}", "[abc :5]"),
         ("return struct.size('!4BI!8d')", ":16"),
-        ("return struct.unpack('I', 'abc')", "-ERR data string too short..."),
-        ("return struct.pack('i99', 1)", "-ERR integral size 99 is larger than limit of 32..."),
-        ("return struct.pack('?', 1)", "-ERR invalid format option '?'..."),
+        (
+            "return struct.unpack('I', 'abc')",
+            "-ERR user_script:1: bad argument #2 to 'unpack' (data...",
+        ),
+        ("return struct.pack('i99', 1)", "-ERR user_script:1: integral size 99 is larger..."),
+        ("return struct.pack('?', 1)", "-ERR user_script:1: bad argument #1 to 'pack' (invalid..."),
     ]);
 }
 

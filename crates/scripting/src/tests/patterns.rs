@@ -24,6 +24,7 @@ fn patterns_match_as_those_of_lua_do() {
         local function all(text, pattern) local s = describe(pcall(string.find, text, pattern)) \
         s = s .. describe(pcall(string.match, text, pattern, 2)) \
         s = s .. describe(pcall(string.gsub, text, pattern, '<%0>')) \
+        s = s .. describe(pcall(string.gsub, text, pattern, describe, 3)) \
         s = s .. describe(pcall(function() local s = '' \
         for a, b in string.gmatch(text, pattern) do \
         s = s .. describe(a, b) end return s end)) return s end ";
@@ -34,10 +35,6 @@ fn patterns_match_as_those_of_lua_do() {
         let n_letters = next(&mut state) % 8;
         let letter = |_| char::from(LETTERS[next(&mut state) % LETTERS.len()]);
         let text: String = (0..n_letters).map(letter).collect();
-        // There `^` means itself to Lua in `gmatch`.
-        if pattern.starts_with('^') {
-            continue;
-        }
         let call = format!("{function} return all('{text}', '{pattern}')");
         let expected: String = lua.load(&call).eval().expect("an answer");
         let answer = super::run_in(&mut scripts, &call);
@@ -55,10 +52,13 @@ fn gsub_takes_functions_and_tables() {
         ("return {string.gsub('hello world', 'o', {o = '0'})}", "[hell0 w0rld :2]"),
         ("return (string.gsub('abc', '%w', function(x) return x .. x end, 2))", "aabbc"),
         ("return (string.gsub('abc', '(a)(b)', '%2%1%%'))", "ba%c"),
-        ("return (string.gsub('abc', 'b', false))", "-ERR bad argument #3 to 'gsub'..."),
+        (
+            "return (string.gsub('abc', 'b', false))",
+            "-ERR user_script:1: bad argument #3 to 'gsub'...",
+        ),
         (
             "return (string.gsub('abc', 'b', function() return {} end))",
-            "-ERR invalid replacement value (a table)...",
+            "-ERR user_script:1: invalid replacement value (a table)...",
         ),
         ("return ('a.b'):find('.', 1, true)", ":2"),
         ("return ('ab'):rep(3):upper()", "ABABAB"),

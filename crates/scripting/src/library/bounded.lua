@@ -1,0 +1,190 @@
+-- A part of the prelude: replaces those C functions of Lua that could run for long, where the hook
+-- cannot interrupt them. All others take time in proportion to the memory in use at most.
+local internal, pack, is_string_or_number, contents, READ_ONLY = ...
+
+local assert, error, select, tonumber, type = assert, error, select, tonumber, type
+local gcinfo, getmetatable, rawget, rawset, unpack = gcinfo, getmetatable, rawget, rawset, unpack
+local byte, sub, concat, modf = string.byte, string.sub, table.concat, math.modf
+local max_values = internal.max_values
+
+-- An argument that C takes as an int; nil if it is no number.
+local function to_int(value)
+  local number = tonumber(value)
+  if number and not (number >= -2 ^ 31 and number < 2 ^ 31) then
+    internal.unsupported('an index beyond 32 bits')
+  end
+  return number and modf(number)
+end
+
+-- Lua's own writes past its stack if the number of results overflows.
+function _G.unpack(...)
+  local list, first, last = ...
+  if (first or last) and type(list) == 'table' then
+    if (to_int(last) or #list) - (to_int(first) or 1) >= internal.max_c_values then
+      error('too many results to unpack')
+    end
+  end
+  return unpack(...)
+end
+
+-- Moving an element next to a hole can rehash the whole table, and with holes a table can have a
+-- length far beyond its memory. So C moves only so many elements times KiB of memory in use.
+local MAX_C_SHIFT = 2 ^ 16
+
+local function is_long_shift(list, position)
+  return type(list) == 'table' and (#list - position) * gcinfo() > MAX_C_SHIFT
+end
+
+-- Gives each index from `first` to `last` the value of the next one in that direction.
+local function shift(list, first, last, step)
+  if getmetatable(list) == nil then
+    for index = first, last, step do
+      list[index] = list[index + step]
+    end
+    -- That was work of the library, which counts as time only.
+    internal.refund_instructions(4 * (last - first) * step)
+  else
+    for index = first, last, step do
+      rawset(list, index, rawget(list, index + step))
+    end
+  end
+end
+
+local insert, remove, sort = table.insert, table.remove, table.sort
+function table.insert(...)
+  local list, position, value = ...
+  if contents[list] then
+    error(READ_ONLY, 0)
+  end
+  position = select('#', ...) == 3 and to_int(position)
+  if not (position and is_long_shift(list, position)) then
+    return insert(...)
+  end
+  shift(list, #list + 1, position + 1, -1)
+  rawset(list, position, value)
+end
+
+function table.remove(...)
+  local list, position = ...
+  position = position and to_int(position)
+  if not (position and position >= 1 and is_long_shift(list, position)) then
+    return remove(...)
+  end
+  local value, length = rawget(list, position), #list
+  shift(list, position, length - 1, 1)
+  rawset(list, length, nil)
+  return value
+end
+
+-- The hook does not run while one C function calls another.
+local function interruptible(callback)
+  if type(callback) ~= 'function' then
+    return callback
+  end
+  return function(a, b)
+    return callback(a, b)
+  end
+end
+
+local function is_less(a, b)
+  return a < b
+end
+
+function table.sort(...)
+  local list, compare = ...
+  if type(list) ~= 'table' then
+    return sort(...)
+  end
+  return sort(list, compare == nil and is_less or interruptible(compare))
+end
+
+for _, name in ipairs({ 'foreach', 'foreachi' }) do
+  local foreach = table[name]
+  table[name] = function(...)
+    local list, callback = ...
+    if select('#', ...) < 2 then
+      return foreach(...)
+    end
+    return foreach(contents[list] or list, interruptible(callback))
+  end
+end
+
+-- These read each argument as a number, and thousands of arguments can be one long string.
+local function bounding_arguments(raw)
+  return function(...)
+    if select('#', ...) > 8 then
+      local arguments, n_bytes = pack(...), 0
+      for index = 1, arguments.n do
+        n_bytes = n_bytes + (type(arguments[index]) == 'string' and #arguments[index] or 0)
+      end
+      if n_bytes > internal.max_memory_bytes then
+        internal.abort_memory()
+      end
+    end
+    return raw(...)
+  end
+end
+
+math.max, math.min = bounding_arguments(math.max), bounding_arguments(math.min)
+string.char, string.format = bounding_arguments(string.char), bounding_arguments(string.format)
+
+local next_match = internal.next_match
+
+function string.gmatch(...)
+  if select('#', ...) > max_values then
+    internal.abort_values()
+  end
+  local text, pattern = select(2, assert(internal.gmatch_arguments(...)))
+  -- Here `^` means itself.
+  if byte(pattern) == 94 then
+    pattern = '%' .. pattern
+  end
+  local from = 0
+  local function advance(_, start, stop, ...)
+    if start then
+      from = stop > start and stop or stop + 1
+    end
+    return ...
+  end
+  return function()
+    return advance(assert(next_match(text, pattern, from)))
+  end
+end
+string.gfind = string.gmatch
+
+function string.gsub(...)
+  if select('#', ...) > max_values then
+    internal.abort_values()
+  end
+  local _, _, replacement = ...
+  local is_table = type(replacement) == 'table'
+  if not is_table and type(replacement) ~= 'function' then
+    return select(2, assert(internal.gsub(...)))
+  end
+  local text, pattern, max = select(2, assert(internal.gsub_arguments(...)))
+  local pieces, n_matches, from, copied = {}, 0, 0, 0
+  local function replace(_, start, stop, ...)
+    if not start then
+      return false
+    end
+    local value
+    if is_table then
+      value = replacement[(...)]
+    else
+      value = replacement(...)
+    end
+    if is_string_or_number(value) then
+      pieces[#pieces + 1] = sub(text, copied + 1, start) .. value
+      copied = stop
+    elseif value then
+      error('invalid replacement value (a ' .. type(value) .. ')')
+    end
+    from = stop > start and stop or stop + 1
+    return true
+  end
+  while n_matches < max and replace(assert(next_match(text, pattern, from))) do
+    n_matches = n_matches + 1
+  end
+  pieces[#pieces + 1] = sub(text, copied + 1)
+  return concat(pieces), n_matches
+end

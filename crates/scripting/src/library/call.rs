@@ -1,0 +1,90 @@
+//! Pure. The arguments of a library function, checked and converted as by Lua's C API.
+
+use mlua::{Lua, MultiValue, Value};
+
+use crate::bounds::{Bounds, Buffer};
+use crate::failure::{Abort, Failure};
+use crate::limits::MAX_VALUES;
+use crate::number::{as_number, to_i64};
+
+const NIL: &Value = &Value::Nil;
+
+/// One call of a library function. Positions of arguments count from 1.
+pub(super) struct Call<'a> {
+    pub(super) lua: &'a Lua,
+    pub(super) bounds: &'a Bounds,
+    pub(super) arguments: MultiValue,
+}
+
+impl Call<'_> {
+    /// An argument; nil if it was not given.
+    pub(super) fn value(&self, position: usize) -> &Value {
+        self.arguments.get(position - 1).unwrap_or(NIL)
+    }
+
+    /// A string, or a number as one.
+    pub(super) fn string(&self, position: usize) -> Result<mlua::String, Failure> {
+        let string = self.lua.coerce_string(self.value(position).clone())?;
+        string.ok_or_else(|| self.wrong_type(position, "string"))
+    }
+
+    /// A number, or a string that reads as one.
+    pub(super) fn number(&self, position: usize) -> Result<f64, Failure> {
+        self.to_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
+    }
+
+    /// A number without its fraction.
+    pub(super) fn integer(&self, position: usize) -> Result<i64, Failure> {
+        self.number(position).map(to_i64)
+    }
+
+    /// The same, with a default for nil.
+    pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64, Failure> {
+        if self.value(position).is_nil() { Ok(default) } else { self.integer(position) }
+    }
+
+    /// The number that any value is, or reads as.
+    pub(super) fn to_number(&self, value: &Value) -> Result<Option<f64>, Abort> {
+        let Value::String(text) = value else { return Ok(as_number(value)) };
+        self.bounds.charge(text.as_bytes().len())?;
+        Ok(self.lua.coerce_number(value.clone())?)
+    }
+
+    pub(super) fn wrong_type(&self, position: usize, expected: &str) -> Failure {
+        let found = self.arguments.get(position - 1).map_or("no value", type_name);
+        Failure::bad_argument(position, format!("{expected} expected, got {found}"))
+    }
+
+    /// Appends one of any number of results.
+    pub(super) fn push_result(&self, results: &mut MultiValue, value: Value) -> Result<(), Abort> {
+        if self.arguments.len() + results.len() >= MAX_VALUES {
+            return Err(Abort::Values);
+        }
+        results.push_back(value);
+        Ok(())
+    }
+
+    /// A string of Lua with what `write` puts into a buffer.
+    pub(super) fn build_string(
+        &self,
+        write: impl FnOnce(&mut Buffer<'_>) -> Result<(), Failure>,
+    ) -> Result<mlua::String, Failure> {
+        let mut buffer = Buffer::new(self.bounds);
+        write(&mut buffer)?;
+        Ok(self.lua.create_string(buffer.as_bytes())?)
+    }
+
+    pub(super) fn new_string(&self, bytes: &[u8]) -> Result<Value, Abort> {
+        self.bounds.charge(bytes.len())?;
+        Ok(Value::String(self.lua.create_string(bytes)?))
+    }
+}
+
+/// What Lua's `type` says.
+pub(super) fn type_name(value: &Value) -> &'static str {
+    match value {
+        Value::Integer(_) => "number",
+        Value::LightUserData(_) => "userdata",
+        other => other.type_name(),
+    }
+}

@@ -1,0 +1,113 @@
+//! Shell. The parts of the library `redis` that need the server.
+
+use std::sync::Arc;
+
+use mlua::{Lua, Table, Value, Variadic};
+use resp::Command;
+use resp::commands::{Kind, lookup};
+use resp::redis::{Reply, script_name};
+
+use super::{Call, Library};
+use crate::Host;
+use crate::bounds::Bounds;
+use crate::convert::{c_string, to_lua};
+use crate::failure::{Abort, Failure};
+use crate::limits::MAX_BUFFER_BYTES;
+use crate::number::{EXACT_DIGITS, as_number, number_text};
+
+const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
+const ODD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
+/// The most that a script logs at a time.
+const MAX_LOGGED_BYTES: usize = 1_024;
+/// What an argument of a command takes beside its bytes, about.
+const WORD_BYTES: usize = 64;
+
+pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
+    internal.add("error_text", error_text)?;
+    internal.add("sha1hex", |call| {
+        let text = call.string(1)?;
+        call.bounds.charge(text.as_bytes().len())?;
+        Ok(script_name(&text.as_bytes()))
+    })?;
+    internal.add("is_data_command", |call| {
+        let spec = lookup(&call.string(1)?.as_bytes());
+        Ok(spec.is_some_and(|spec| matches!(spec.kind, Kind::Read | Kind::Write)))
+    })?;
+    internal.add("log", |call| {
+        let text = call.string(1)?;
+        let text = text.as_bytes();
+        let text = String::from_utf8_lossy(text.get(..MAX_LOGGED_BYTES).unwrap_or(&text));
+        tracing::debug!(%text, "a script says something");
+        Ok(())
+    })
+}
+
+/// The text of `redis.error_reply`: the first word is the code, unless it is the only word.
+fn error_text(call: &Call<'_>) -> Result<mlua::String, Failure> {
+    let text = call.string(1)?;
+    let text = text.as_bytes();
+    let text = c_string(text.strip_prefix(b"-").unwrap_or(&text));
+    let (code, mut message) = match memchr::memchr(b' ', text) {
+        Some(space) => (text.split_at(space).0, text.split_at(space + 1).1),
+        None => (&b"ERR"[..], text),
+    };
+    while let [b'\r' | b'\n', rest @ ..] | [rest @ .., b'\r' | b'\n'] = message {
+        message = rest;
+    }
+    call.build_string(|out| Ok([code, b" ", message].iter().try_for_each(|part| out.push(part))?))
+}
+
+/// Whether the script has chosen RESP3, the number of words of a command, and the words: in a table
+/// if there are many, else one by one.
+type Request = (bool, usize, Option<Table>, Variadic<Value>);
+
+/// Runs a command. Returns its reply and whether that is an error. `true` stands for the reply
+/// `OK`, whose table the prelude makes faster than we can.
+pub(crate) fn call_host(
+    lua: &Lua,
+    bounds: &Arc<Bounds>,
+    host: &mut dyn Host,
+    (is_resp3, n_words, many, few): Request,
+) -> mlua::Result<(Value, bool)> {
+    let command = match many {
+        Some(many) => command((1..=n_words).map(|index| many.raw_get(index)), bounds)?,
+        None => command(few.into_iter().map(Ok), bounds)?,
+    };
+    let Some(command) = command.filter(|_| n_words > 0) else {
+        let text = if n_words == 0 { NO_ARGUMENTS } else { ODD_ARGUMENT };
+        return Ok((Value::Table(lua.create_table_from([("err", text)])?), true));
+    };
+    let reply = host.call(command).map_err(Abort::Host)?;
+    bounds.check_time()?;
+    if matches!(reply, Reply::Ok) {
+        return Ok((Value::Boolean(true), false));
+    }
+    let value = to_lua(lua, bounds, &reply, is_resp3)?;
+    bounds.adjust_hook(lua)?;
+    Ok((value, matches!(reply, Reply::Error(_))))
+}
+
+/// The command of these words; `None` if one is neither a string nor a number.
+fn command(
+    values: impl Iterator<Item = mlua::Result<Value>>,
+    bounds: &Bounds,
+) -> Result<Option<Command>, Abort> {
+    let (mut words, mut n_bytes) = (Vec::new(), 0);
+    let mut push = |word: &[u8]| {
+        n_bytes += WORD_BYTES + word.len();
+        if n_bytes > MAX_BUFFER_BYTES {
+            return Err(Abort::Memory);
+        }
+        words.push(word.to_vec());
+        bounds.charge(word.len())
+    };
+    for value in values {
+        let value = value?;
+        match (&value, as_number(&value)) {
+            (Value::String(text), _) => push(&text.as_bytes())?,
+            (_, Some(number)) => push(number_text(number, EXACT_DIGITS).as_bytes())?,
+            _ => return Ok(None),
+        }
+    }
+    Ok(Some(Command::new(&words)))
+}

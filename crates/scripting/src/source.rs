@@ -1,0 +1,89 @@
+//! Pure. The text of a script: its shebang line, and whether it compiles.
+
+use mlua::{ChunkMode, Function, Lua, LuaOptions, StdLib};
+
+use crate::failure::Abort;
+use crate::limits::MAX_TEXT_BYTES;
+
+/// What Lua's messages call a script.
+pub(crate) const CHUNK_NAME: &str = "@user_script";
+
+const READ_ONLY: &str = "no-writes";
+/// The flags of a shebang line. The others ask for what is so here, or cannot be.
+const FLAGS: [&str; 5] =
+    [READ_ONLY, "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
+
+/// Makes sure that a text is a script.
+///
+/// # Errors
+/// The text of the error reply.
+pub fn check(text: &[u8]) -> Result<(), String> {
+    let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
+    lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
+        .map_err(Abort::into_text)?
+}
+
+/// Whether a script says that it writes nothing.
+pub fn is_read_only(text: &[u8]) -> bool {
+    text.len() <= MAX_TEXT_BYTES && split_shebang(text).is_ok_and(|(is_read_only, _)| is_read_only)
+}
+
+/// The script as a function, or the error with which Redis refuses it.
+pub(crate) fn compile(lua: &Lua, text: &[u8]) -> Result<Result<Function, String>, Abort> {
+    if text.len() > MAX_TEXT_BYTES {
+        return Err(Abort::TextSize);
+    }
+    let code = match split_shebang(text) {
+        Ok((_, code)) => code,
+        Err(error) => return Ok(Err(error)),
+    };
+    match lua.load(code).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).into_function() {
+        Ok(function) => Ok(Ok(function)),
+        Err(mlua::Error::SyntaxError { message, .. }) => {
+            Ok(Err(format!("ERR Error compiling script (new function): {message}")))
+        }
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Whether a first line such as `#!lua flags=no-writes` forbids writes, and the code. The code
+/// keeps the end of that line, so that errors name the right one.
+fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
+    if !text.starts_with(b"#!") {
+        return Ok((false, text));
+    }
+    let end = memchr::memchr(b'\n', text).ok_or("ERR Invalid script shebang")?;
+    let (line, code) = text.split_at(end);
+    let line = String::from_utf8_lossy(line);
+    let mut words = line.split_ascii_whitespace();
+    let engine = words.next().unwrap_or_default();
+    if engine != "#!lua" {
+        return Err(format!("ERR Unexpected engine in script shebang: {engine}"));
+    }
+    let mut is_read_only = false;
+    for word in words.filter(|word| *word != "flags=") {
+        let flags = word.strip_prefix("flags=");
+        let flags = flags.ok_or_else(|| format!("ERR Unknown lua shebang option: {word}"))?;
+        for flag in flags.split(',') {
+            if !FLAGS.contains(&flag) {
+                return Err(format!("ERR Unexpected flag in script shebang: {flag}"));
+            }
+            is_read_only |= flag == READ_ONLY;
+        }
+    }
+    Ok((is_read_only, code))
+}
+
+/// The number of the only line that can hold a tail call, as in `return f(x)`.
+///
+/// Lua forgets the position of a tail call to a Lua function. Our libraries are Lua functions and
+/// Redis' are not, so an error in one of them takes its line from here.
+pub(crate) fn tail_call_line(text: &[u8]) -> Option<usize> {
+    let may_hold_one = |line: &[u8]| {
+        let start = memchr::memmem::find(line, b"return");
+        start.is_some_and(|start| line.iter().skip(start).any(|byte| *byte == b'('))
+    };
+    let lines = (1..).zip(text.split(|byte| *byte == b'\n'));
+    let mut numbers = lines.filter(|(_, line)| may_hold_one(line)).map(|(number, _)| number);
+    numbers.next().filter(|_| numbers.next().is_none())
+}
