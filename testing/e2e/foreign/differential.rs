@@ -11,7 +11,8 @@ use e2e::differential::{Plan, run};
 use e2e::process::is_installed;
 use e2e::resp::Client;
 use e2e::wait;
-use tokio::process::Command;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
 
 use crate::{REQUIRED, against_router, against_server};
 
@@ -20,37 +21,56 @@ const COMMANDS: usize = 20_000;
 const SEED: u64 = 1;
 const READY_WITHIN: Duration = Duration::from_secs(30);
 
-fn number(name: &str, otherwise: u64) -> anyhow::Result<u64> {
+pub(crate) fn number(name: &str, otherwise: u64) -> anyhow::Result<u64> {
     match env::var(name) {
         Ok(text) => text.parse().with_context(|| format!("{name}={text} is not a number")),
         Err(_) => Ok(otherwise),
     }
 }
 
-async fn compare(ours: &str, share: usize) -> anyhow::Result<()> {
-    if !is_installed("redis-server", "redis-server", REQUIRED)? {
-        return Ok(());
+/// A redis-server that keeps nothing, and ends with this.
+pub(crate) struct Redis {
+    pub(crate) address: String,
+    /// What the comparison with it follows from.
+    pub(crate) seed: u64,
+    _process: Child,
+    _directory: TempDir,
+}
+
+impl Redis {
+    /// `None` where it is not installed, and need not be.
+    pub(crate) async fn start() -> anyhow::Result<Option<Self>> {
+        if !is_installed("redis-server", "redis-server", REQUIRED)? {
+            return Ok(None);
+        }
+        let seed = number("RINGKV_FOREIGN_SEED", SEED)?;
+        let (directory, address) = (tempfile::tempdir()?, free_address()?);
+        let (_, port) = address.rsplit_once(':').context("no port")?;
+        let process = Command::new("redis-server")
+            .args(["--bind", "127.0.0.1", "--port", port, "--save", ""])
+            .args(["--appendonly", "no", "--dir"])
+            .arg(directory.path())
+            // Else Lua would order strings by the language of the machine.
+            .env("LC_ALL", "C")
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .kill_on_drop(true)
+            .spawn()
+            .context("cannot start redis-server")?;
+        let info = wait::until("redis-server answers", READY_WITHIN, async || {
+            Client::connect(&address).await?.words("INFO server").await
+        });
+        let info = info.await?;
+        let version = info.lines().find(|line| line.starts_with("redis_version:"));
+        println!("    seed {seed}, against {}", version.context("INFO without a version")?);
+        Ok(Some(Self { address, seed, _process: process, _directory: directory }))
     }
-    let seed = number("RINGKV_FOREIGN_SEED", SEED)?;
+}
+
+async fn compare(ours: &str, share: usize) -> anyhow::Result<()> {
+    let Some(redis) = Redis::start().await? else { return Ok(()) };
     let commands = usize::try_from(number("RINGKV_FOREIGN_COMMANDS", COMMANDS as u64)?)? / share;
-    let (directory, theirs) = (tempfile::tempdir()?, free_address()?);
-    let (_, port) = theirs.rsplit_once(':').context("no port")?;
-    // One that keeps nothing.
-    let _redis = Command::new("redis-server")
-        .args(["--bind", "127.0.0.1", "--port", port, "--save", ""])
-        .args(["--appendonly", "no", "--dir"])
-        .arg(directory.path())
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .kill_on_drop(true)
-        .spawn()
-        .context("cannot start redis-server")?;
-    let info = wait::until("redis-server answers", READY_WITHIN, async || {
-        Client::connect(&theirs).await?.words("INFO server").await
-    });
-    let info = info.await?;
-    let version = info.lines().find(|line| line.starts_with("redis_version:"));
-    println!("    seed {seed}, against {}", version.context("INFO without a version")?);
+    let (theirs, seed) = (redis.address, redis.seed);
     let summary = run(&Plan { ours: ours.to_owned(), theirs, commands, seed }).await?;
     println!("    {}", summary.to_string().replace('\n', "\n    "));
     Ok(())

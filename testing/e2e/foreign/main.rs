@@ -5,6 +5,7 @@ mod differential;
 mod expected;
 mod redis_py;
 mod redis_tcl;
+mod scripts;
 
 use std::env;
 use std::path::PathBuf;

@@ -1,0 +1,91 @@
+//! Shell. The same random scripts to ringkv and to Debian's redis-server: their replies, and what
+//! they leave in their keys, are the same byte by byte.
+
+mod generate;
+
+use anyhow::{Context, ensure};
+use e2e::random::Random;
+use e2e::resp::{Answer, Client, frame};
+
+use crate::differential::{Redis, number};
+use crate::{against_router, against_server};
+
+/// Scripts for each protocol, unless `--commands` says how many.
+const SCRIPTS: u64 = 1_000;
+/// A string, a hash, and a key that is missing at first.
+const KEYS: [&[u8]; 3] = [b"{t}string", b"{t}hash", b"{t}missing"];
+/// How many differences are reported.
+const MAX_DIFFERENCES: usize = 10;
+
+/// Returns what the keys hold. It also undoes changes of cjson's settings, which Redis keeps.
+const INSPECT: &str = "cjson.encode_sparse_array(false, 2, 10) cjson.encode_number_precision(14) \
+    cjson.encode_max_depth(1000) cjson.decode_max_depth(1000) cjson.encode_keep_buffer(true) \
+    cjson.encode_invalid_numbers(false) cjson.decode_invalid_numbers(true) \
+    local found = {} for n, key in ipairs(KEYS) do \
+    found[n] = redis.call(redis.call('TYPE', key).ok == 'hash' and 'HGETALL' or 'GET', key) end \
+    return found";
+const PREPARE: &str = "redis.call('DEL', unpack(KEYS)) redis.call('SET', KEYS[1], 10) \
+    redis.call('HSET', KEYS[2], 'a', 1, 'b', 'two')";
+
+fn eval(script: &str) -> Vec<u8> {
+    let start = [b"EVAL", script.as_bytes(), b"3"];
+    frame(&[&start[..], &KEYS, &[b"7", b"\xff\0x", b"1.5"]].concat())
+}
+
+/// The replies as they came, except that ringkv replaces bytes of an error that are not UTF-8.
+fn comparable(replies: &[(Answer, Vec<u8>)]) -> String {
+    fn has_error(answer: &Answer) -> bool {
+        matches!(answer, Answer::Error(_)) || answer.items().iter().any(has_error)
+    }
+    let text = |(answer, bytes): &(Answer, Vec<u8>)| match has_error(answer) {
+        true => String::from_utf8_lossy(bytes).escape_debug().to_string(),
+        false => bytes.escape_ascii().to_string(),
+    };
+    replies.iter().map(text).collect()
+}
+
+async fn compare(ours: &str) -> anyhow::Result<()> {
+    let Some(redis) = Redis::start().await? else { return Ok(()) };
+    let mut random = Random::new(redis.seed);
+    let (mut ours, mut theirs) =
+        (Client::connect(ours).await?, Client::connect(&redis.address).await?);
+    let mut differences = Vec::new();
+    for protocol in ["2", "3"] {
+        for client in [&mut ours, &mut theirs] {
+            client.words(&format!("HELLO {protocol}")).await?;
+        }
+        for _ in 0..number("RINGKV_FOREIGN_COMMANDS", SCRIPTS)? {
+            let script = generate::script(&mut random);
+            let mut commands = vec![eval(&script)];
+            if random.once_in(4) {
+                commands = vec![frame(&[b"MULTI"]), eval(&script), frame(&[b"EXEC"])];
+            }
+            let commands = [vec![eval(PREPARE)], commands, vec![eval(INSPECT)]].concat();
+            let replies = tokio::try_join!(ours.exchange(&commands), theirs.exchange(&commands));
+            let (found, expected) = replies.with_context(|| script.clone())?;
+            let (found, expected) = (comparable(&found), comparable(&expected));
+            if found != expected && differences.len() < MAX_DIFFERENCES {
+                differences.push(format!(
+                    "RESP{protocol}:\n{script}\n  ringkv: {found}\n  redis:  {expected}"
+                ));
+            }
+        }
+    }
+    let seed = redis.seed;
+    ensure!(
+        differences.is_empty(),
+        "scripts of seed {seed} differ:\n\n{}",
+        differences.join("\n\n")
+    );
+    Ok(())
+}
+
+#[test]
+fn random_scripts_through_the_router() -> anyhow::Result<()> {
+    against_router(compare)
+}
+
+#[test]
+fn random_scripts_to_a_single_server() -> anyhow::Result<()> {
+    against_server(compare)
+}
