@@ -21,7 +21,8 @@ const EXTENSIONS: [&str; 10] =
     ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl"];
 
 /// Crates in which every file is pure.
-const PURE_CRATES: [&str; 3] = ["crates/ring/", "crates/resp/", "crates/handoff/"];
+const PURE_CRATES: [&str; 4] =
+    ["crates/ring/", "crates/resp/", "crates/handoff/", "crates/renaming/"];
 
 /// One file, with its path from the root of the repository.
 #[derive(Clone, Debug)]

@@ -5,13 +5,14 @@ mod administration;
 mod codec;
 mod copies;
 mod documents;
+mod renames;
 mod scripts;
 
 /// A target: its name, which is that of its corpus, and what it asks.
 pub type Target = (&'static str, fn(&[u8]));
 
 /// Every target.
-pub const TARGETS: [Target; 18] = [
+pub const TARGETS: [Target; 19] = [
     ("administration", administration::requests),
     ("command_decode", codec::command_decode),
     ("command_split", codec::command_split),
@@ -23,6 +24,7 @@ pub const TARGETS: [Target; 18] = [
     ("kvcluster", operator::fuzzing::cluster),
     ("record", kvnode::fuzzing::record),
     ("refusal", router::fuzzing::refusal),
+    ("rename", renames::forms),
     ("reply_decode", codec::reply_decode),
     ("ring_document", documents::ring),
     ("router_http", router::fuzzing::http),

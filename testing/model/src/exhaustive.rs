@@ -1,6 +1,7 @@
 //! Shell. The exhaustive search: `stateright` visits every world that can be reached.
 
 use std::collections::HashSet;
+use std::fmt::Debug;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Mutex, PoisonError};
 use std::thread::available_parallelism;
@@ -36,46 +37,59 @@ pub(crate) struct Findings {
     /// Whether nothing is left to visit, and everything holds.
     pub(crate) is_exhausted: bool,
     /// What does not hold, and the steps that lead there.
-    pub(crate) counterexample: Option<(Violation, Vec<Action>)>,
+    pub(crate) counterexample: Option<(Violation, Vec<String>)>,
 }
 
-impl Exploration {
-    pub(crate) fn new(scenario: Scenario) -> Self {
-        Self { scenario, ends_well: Mutex::default() }
-    }
+/// A model that can say what is wrong with a world.
+pub(crate) trait Judged: Model {
+    /// Whether every predicate holds.
+    fn judge(&self, world: &Self::State) -> Outcome;
+}
 
-    /// Visits every world, or until something does not hold, or for so long.
-    pub(crate) fn search(self, limit: Option<Duration>) -> Findings {
-        let began = Instant::now();
-        // One thread alone would not stop at the limit.
-        let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
-        let mut search = self.checker().threads(n_threads);
-        if let Some(limit) = limit {
-            search = search.timeout(limit);
-        }
-        let done = search.spawn_bfs().join();
-        let took = began.elapsed();
-        let counterexample = done.discoveries().into_values().next().and_then(|path| {
-            let violation = done.model().check(path.last_state()).err()?;
-            Some((violation, path.into_actions()))
-        });
-        Findings {
-            n_states: done.state_count(),
-            n_unique: done.unique_state_count(),
-            depth: done.max_depth(),
-            took,
-            is_exhausted: counterexample.is_none() && limit.is_none_or(|limit| took < limit),
-            counterexample,
-        }
+/// Visits every world, or until something does not hold, or for so long.
+pub(crate) fn search<M>(model: M, limit: Option<Duration>) -> Findings
+where
+    M: Judged + Send + Sync + 'static,
+    M::State: Clone + PartialEq + Hash + Send + Sync + 'static,
+    M::Action: Clone + PartialEq + Debug,
+{
+    let began = Instant::now();
+    // One thread alone would not stop at the limit.
+    let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
+    let mut search = model.checker().threads(n_threads);
+    if let Some(limit) = limit {
+        search = search.timeout(limit);
     }
+    let done = search.spawn_bfs().join();
+    let took = began.elapsed();
+    let counterexample = done.discoveries().into_values().next().and_then(|path| {
+        let violation = done.model().judge(path.last_state()).err()?;
+        Some((violation, path.into_actions().iter().map(|action| format!("{action:?}")).collect()))
+    });
+    Findings {
+        n_states: done.state_count(),
+        n_unique: done.unique_state_count(),
+        depth: done.max_depth(),
+        took,
+        is_exhausted: counterexample.is_none() && limit.is_none_or(|limit| took < limit),
+        counterexample,
+    }
+}
 
-    /// Whether every predicate holds, EventuallyDone included.
-    pub(crate) fn check(&self, world: &World) -> Outcome {
+impl Judged for Exploration {
+    /// EventuallyDone is one of them.
+    fn judge(&self, world: &World) -> Outcome {
         match &world.violation {
             Some(violation) => Err(violation.clone()),
             None if self.scenario.must_settle => self.check_end(world),
             None => Ok(()),
         }
+    }
+}
+
+impl Exploration {
+    pub(crate) fn new(scenario: Scenario) -> Self {
+        Self { scenario, ends_well: Mutex::default() }
     }
 
     /// EventuallyDone: without faults this world ends well.
@@ -123,7 +137,7 @@ impl Model for Exploration {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![Property::always("every predicate holds", |model: &Self, world| {
-            model.check(world).is_ok()
+            model.judge(world).is_ok()
         })]
     }
 }

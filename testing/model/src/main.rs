@@ -11,6 +11,7 @@ mod history;
 mod judge;
 mod network;
 mod node;
+mod rename;
 mod scenario;
 mod scenarios;
 mod sending;
@@ -29,7 +30,7 @@ use std::time::Duration;
 
 use clap::Parser;
 
-use exhaustive::Exploration;
+use exhaustive::{Exploration, Findings, search};
 
 /// Steps of a counterexample that are printed at most.
 const MAX_PRINTED: usize = 200;
@@ -56,27 +57,36 @@ fn main() -> ExitCode {
     if large || !names.is_empty() {
         scenarios.extend(scenarios::large());
     }
-    scenarios.retain(|one| names.is_empty() || names.iter().any(|name| name == one.name));
-    let mut is_well = !scenarios.is_empty();
-    for scenario in scenarios {
+    let is_chosen = |name: &str| names.is_empty() || names.iter().any(|chosen| chosen == name);
+    let limit = seconds.map(Duration::from_secs);
+    let mut results = Vec::new();
+    for scenario in scenarios.into_iter().filter(|scenario| is_chosen(scenario.name)) {
         println!("{}: {}; {:?}", scenario.name, scenario.about, scenario.limits);
-        let name = scenario.name;
-        let found = Exploration::new(scenario).search(seconds.map(Duration::from_secs));
-        println!(
-            "test {name} ... {}\n  {} states, {} unique, depth {}, {:.1} s",
-            if found.is_exhausted { "ok" } else { "FAILED" },
-            found.n_states,
-            found.n_unique,
-            found.depth,
-            found.took.as_secs_f64()
-        );
-        if let Some((violation, actions)) = &found.counterexample {
-            println!("  {violation}\n  after {} steps:", actions.len());
-            for (number, action) in (1..=MAX_PRINTED).zip(actions) {
-                println!("  {number:>4} {action:?}");
-            }
-        }
-        is_well &= found.is_exhausted;
+        results.push(report(scenario.name, &search(Exploration::new(scenario), limit)));
     }
+    for scenario in rename::scenarios().into_iter().filter(|scenario| is_chosen(scenario.name)) {
+        println!("{}: {}", scenario.name, scenario.about);
+        results.push(report(scenario.name, &search(scenario, limit)));
+    }
+    let is_well = !results.is_empty() && !results.contains(&false);
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Prints the findings of a scenario, and returns whether it passed.
+fn report(name: &str, found: &Findings) -> bool {
+    println!(
+        "test {name} ... {}\n  {} states, {} unique, depth {}, {:.1} s",
+        if found.is_exhausted { "ok" } else { "FAILED" },
+        found.n_states,
+        found.n_unique,
+        found.depth,
+        found.took.as_secs_f64()
+    );
+    if let Some((violation, actions)) = &found.counterexample {
+        println!("  {violation}\n  after {} steps:", actions.len());
+        for (number, action) in (1..=MAX_PRINTED).zip(actions) {
+            println!("  {number:>4} {action}");
+        }
+    }
+    found.is_exhausted
 }

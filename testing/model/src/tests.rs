@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 use ring::Point;
 
-use crate::exhaustive::Exploration;
+use crate::exhaustive::{Exploration, Judged as _, search};
 use crate::scenario::{Limits, Scenario, ranges};
 use crate::scenarios::small;
 use crate::world::World;
@@ -18,7 +18,7 @@ fn walk(scenario: Scenario, choices: &[usize]) {
         assert!(next.violation.is_none(), "{:?} after {action:?}", next.violation);
         world = next;
     }
-    Exploration::new(scenario).check(&world).unwrap();
+    Exploration::new(scenario).judge(&world).unwrap();
 }
 
 /// Too large for a search: many handoffs of any ranges, with every fault again and again.
@@ -63,7 +63,7 @@ proptest! {
 #[test]
 fn the_smallest_scenario_is_exhausted() {
     let scenario = small().into_iter().find(|one| one.name == "loss").unwrap();
-    let found = Exploration::new(scenario).search(None);
+    let found = search(Exploration::new(scenario), None);
     assert!(found.is_exhausted, "{:?}", found.counterexample);
     assert!(found.n_unique > 1_000, "{}", found.n_unique);
 }

@@ -89,6 +89,18 @@ bugs! {
     WritesApart = "writes-apart",
     /// Keys are served while they move to the slots of their hash tags.
     ServeMovingTags = "serve-moving-tags",
+    /// A script or a transaction that hits a limit keeps what it has written until then.
+    LimitKeepsWrites = "limit-keeps-writes",
+    /// WATCH misses a key that is created and deleted again.
+    WatchMissesRecreation = "watch-misses-recreation",
+    /// Commands that were received are dropped when their replies cannot be delivered.
+    CloseDropsCommands = "close-drops-commands",
+    /// The source of a RENAME between shards can be changed, or renamed again, meanwhile.
+    RenameWithoutLock = "rename-without-lock",
+    /// A late message commits a RENAME that was aborted.
+    CommitAfterAbort = "commit-after-abort",
+    /// The target of a RENAME forgets the commit before the source is deleted.
+    CommitForgottenEarly = "commit-forgotten-early",
     /// The copy that leads answers reads without asking whether it still does.
     ReadWithoutLease = "read-without-lease",
     /// The lease of a leader counts from the answer of the other copies, not from its question.

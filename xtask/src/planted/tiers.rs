@@ -60,6 +60,12 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::UncommittedInTables
         | Bug::EmptiedCopyKeepsName => &[Unit("kvnode::store::tests::copied")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
+        Bug::LimitKeepsWrites | Bug::WatchMissesRecreation => &[Unit("kvnode::executor")],
+        Bug::CloseDropsCommands => &[Unit("kvnode::server"), Unit("router")],
+        Bug::RenameWithoutLock | Bug::CommitAfterAbort => {
+            &[Unit("kvnode::executor"), Search("rename-twice")]
+        }
+        Bug::CommitForgottenEarly => &[Search("rename-twice")],
         Bug::ReadWithoutLease
         | Bug::LeaseFromAnswer
         | Bug::VoteAfterStart

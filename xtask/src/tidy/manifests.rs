@@ -1,5 +1,5 @@
 //! Pure. Rules for Cargo.toml files: lints come from the workspace, versions too, who may depend
-//! on whom, and that no build but that of `cargo xtask planted` has planted bugs.
+//! on whom, and that only test builds have planted bugs.
 
 use super::{File, Findings, PURE_CRATES};
 
@@ -10,13 +10,14 @@ const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("operator/Cargo.toml", ["kvnode", "router"]),
 ];
 /// All that pure crates may depend on: none of it reads, writes, waits, or asks for the time.
-const PURE_DEPENDENCIES: [&str; 11] = [
+const PURE_DEPENDENCIES: [&str; 12] = [
     "bytes",
     "insta",
     "md-5",
     "memchr",
     "planted",
     "proptest",
+    "resp",
     "ring",
     "serde",
     "serde_json",
@@ -52,14 +53,23 @@ pub(super) fn check(file: &File, findings: &mut Findings) {
     }
 }
 
-/// The feature is off unless the command line turns it on, and only one task does.
+/// Whether the line is a development dependency of xtask, which only test builds select.
+fn is_for_tests(file: &File, line: &str) -> bool {
+    let for_tests = file.text.split_once("[dev-dependencies]").map_or("", |(_, rest)| rest);
+    file.path == "xtask/Cargo.toml" && for_tests.contains(line)
+}
+
+/// The feature is off except in the test build of the workspace, and in `cargo xtask planted`.
 fn check_planted(file: &File, findings: &mut Findings) {
     let may_plant = PLANTERS.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
     let is_own = file.path == "testing/planted/Cargo.toml";
     for (index, line) in file.text.lines().enumerate() {
         let asks = line.contains(PLANTED_FEATURE) && !may_plant;
-        let enables = is_manifest && line.contains("planted") && line.contains("features");
+        let enables = is_manifest
+            && !is_for_tests(file, line)
+            && line.contains("planted")
+            && line.contains("features");
         let by_default = is_own && line.trim_start().starts_with("default");
         if asks || enables || by_default {
             let message = "turns planted bugs on; only `cargo xtask planted` may";

@@ -1,0 +1,178 @@
+//! Pure. The shard's side of the protocol: the unfinished renames of one key, and how each step
+//! changes them.
+
+use bytes::Bytes;
+use planted::Bug;
+use resp::Command;
+
+use crate::request::number;
+use crate::{Answer, Rename, Request, Step};
+
+/// The most unfinished renames to one key name, beside one lock per database. Further ones wait.
+pub const MAX_INTENTS: usize = 32;
+/// The age at which routers are asked to finish a rename, because its own router may have died.
+/// Only availability depends on this time: finishing a rename is safe at any moment.
+pub const ABANDONED_AFTER_MS: u64 = 3_000;
+
+/// The words of one stored intent: state, id, database, time, version, source and target.
+const WORDS: usize = 7;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum State {
+    /// The key is the source, and no other command may use it.
+    Locked,
+    /// The key is the target, and the attempt may still commit.
+    Open,
+    /// The key is the target and has received the value; the source may not know yet.
+    Committed,
+}
+
+impl State {
+    const fn name(self) -> &'static [u8] {
+        match self {
+            Self::Locked => b"locked",
+            Self::Open => b"open",
+            Self::Committed => b"committed",
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Intent {
+    rename: Rename,
+    state: State,
+    /// When it was recorded, in Unix milliseconds.
+    since_ms: u64,
+    /// Of a lock: [`Current::version`] at that time.
+    version: u64,
+}
+
+/// What the key of a [`Step::Lock`] or a [`Step::Delete`] holds. Other steps do not need it.
+#[derive(Clone, Debug, Default)]
+pub struct Current {
+    /// The record; `None` if the key is missing.
+    pub record: Option<Bytes>,
+    /// Its version, or 0 if versions may change without a write. During an upgrade, a server of an
+    /// earlier release ignores the lock, and a write that it has accepted must not be deleted.
+    pub version: u64,
+}
+
+/// The unfinished renames from or to one key name, in all databases.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Intents(Vec<Intent>);
+
+/// What a shard does for a step, in the same commit as the changed [`Intents`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Nothing yet: the step is refused until another rename has finished.
+    Wait,
+    /// Leave the key as it is, and give this answer.
+    Answer(Answer),
+    /// Write this record under the key, and answer [`Answer::Yes`].
+    Write(Bytes),
+    /// Delete the key, and answer [`Answer::Yes`].
+    Delete,
+}
+
+impl Intents {
+    /// Applies a step. [`Step::Try`] involves no intent, and is answered as if the target were on
+    /// another shard.
+    pub fn apply(&mut self, request: &Request, current: Current, now_ms: u64) -> Effect {
+        let Request { rename, step } = request;
+        let Current { record, version } = current;
+        let is_locked = self.locked_databases().any(|database| database == rename.database);
+        let is_full = self.0.len() >= MAX_INTENTS;
+        let intent = |state| Intent { rename: rename.clone(), state, since_ms: now_ms, version };
+        let answer = |is_done| Effect::Answer(if is_done { Answer::Yes } else { Answer::No });
+        match step {
+            Step::Try => answer(false),
+            // Locks are not refused here, or renames in opposite directions could deadlock.
+            Step::Open if is_full => Effect::Wait,
+            Step::Lock if is_locked => Effect::Wait,
+            Step::Open => {
+                self.0.push(intent(State::Open));
+                answer(true)
+            }
+            Step::Lock => Effect::Answer(record.map_or(Answer::Missing, |record| {
+                self.0.push(intent(State::Locked));
+                Answer::Locked(record)
+            })),
+            Step::Commit(record) => {
+                let is_open =
+                    self.take(rename, State::Open).is_some() || planted::is(Bug::CommitAfterAbort);
+                // Waiting for a locked target could deadlock: its rename may need our source.
+                if !is_open || is_locked {
+                    return answer(false);
+                }
+                self.0.push(intent(State::Committed));
+                Effect::Write(record.clone())
+            }
+            Step::Resolve => {
+                self.take(rename, State::Open);
+                answer(self.position(rename, State::Committed).is_some())
+            }
+            Step::Delete => match self.take(rename, State::Locked) {
+                Some(lock) if lock.version == 0 || lock.version == version => Effect::Delete,
+                lock => answer(lock.is_some()),
+            },
+            Step::Unlock => answer(self.take(rename, State::Locked).is_some()),
+            Step::Forget => answer(self.take(rename, State::Committed).is_some()),
+        }
+    }
+
+    fn position(&self, rename: &Rename, state: State) -> Option<usize> {
+        self.0.iter().position(|intent| intent.rename == *rename && intent.state == state)
+    }
+
+    fn take(&mut self, rename: &Rename, state: State) -> Option<Intent> {
+        self.position(rename, state).map(|position| self.0.remove(position))
+    }
+
+    /// Whether no rename is unfinished.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The databases in which the key is locked. Every command on it has to wait, reads too.
+    pub fn locked_databases(&self) -> impl Iterator<Item = u8> {
+        let locks = self.0.iter().filter(|intent| intent.state == State::Locked);
+        let locks = locks.filter(|_| !planted::is(Bug::RenameWithoutLock));
+        locks.map(|intent| intent.rename.database)
+    }
+
+    /// The renames that routers should finish; see [`ABANDONED_AFTER_MS`].
+    pub fn abandoned(&self, now_ms: u64) -> impl Iterator<Item = &Rename> {
+        // The clock of a new leader or owner may be behind.
+        let is_old = move |intent: &&Intent| intent.since_ms.abs_diff(now_ms) >= ABANDONED_AFTER_MS;
+        self.0.iter().filter(is_old).map(|intent| &intent.rename)
+    }
+
+    /// The stored form: a RESP array with seven strings for each intent.
+    pub fn encode(&self) -> Bytes {
+        let words = self.0.iter().flat_map(|Intent { rename, state, since_ms, version }| {
+            let [id, database, since_ms, version] =
+                [rename.id, rename.database.into(), *since_ms, *version]
+                    .map(|number| number.to_string().into_bytes());
+            let (source, target) = (rename.source.clone(), rename.target.clone());
+            [state.name().to_vec(), id, database, since_ms, version, source, target]
+        });
+        Command::new(&words.collect::<Vec<_>>()).into_raw()
+    }
+
+    /// Reads the stored form of at least one intent; `None` if it is damaged.
+    pub fn decode(stored: &[u8]) -> Option<Self> {
+        let command = Command::parse(stored)?;
+        let words: Vec<&[u8]> = command.args().collect();
+        let intents = words.chunks(WORDS).map(|words| {
+            let [state, id, database, since_ms, version, source, target] = *words else {
+                return None;
+            };
+            let states = [State::Locked, State::Open, State::Committed];
+            let state = states.into_iter().find(|known| known.name() == state)?;
+            let (source, target) = (source.to_vec(), target.to_vec());
+            let rename = Rename { id: number(id)?, database: number(database)?, source, target };
+            Some(Intent { rename, state, since_ms: number(since_ms)?, version: number(version)? })
+        });
+        intents.collect::<Option<_>>().map(Self)
+    }
+}

@@ -1,0 +1,86 @@
+//! The forms of messages and records, and the limits. `testing/model` explores the protocol.
+
+use bytes::{Bytes, BytesMut};
+use resp::{Command, Protocol, Value};
+
+use super::*;
+
+fn request(id: u64, step: Step) -> Request {
+    let (source, target) = (b"old\xff".to_vec(), Vec::new());
+    Request { rename: Rename { id, database: 3, source, target }, step }
+}
+
+fn holding(version: u64) -> Current {
+    Current { record: Some(Bytes::new()), version }
+}
+
+#[test]
+fn requests_and_answers_are_read_as_they_were_written() {
+    use Step::*;
+    for step in [Try, Open, Lock, Commit("record".into()), Resolve, Delete, Unlock, Forget] {
+        let request = request(u64::MAX, step);
+        assert_eq!(request.command().arg(1), Some(request.keys()[0]));
+        assert_eq!(Request::parse(&request.command(), 3), Some(request));
+    }
+    for answer in [Answer::Yes, Answer::No, Answer::Missing, Answer::Locked("1".into())] {
+        let mut frame = BytesMut::new();
+        answer.clone().into_reply().encode(&mut frame, Protocol::Resp2);
+        assert_eq!(Answer::parse(&Value::parse(&frame.freeze()).unwrap()), Some(answer));
+    }
+    for line in ["R a b 1", "R a b x OPEN", "R a b 1 WHAT", "R a b 1 COMMIT", "R a b 1 OPEN v"] {
+        let command = Command::new(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(Request::parse(&command, 0), None, "{line}");
+    }
+}
+
+#[test]
+fn the_stored_form_stays_readable() {
+    let stored = b"*7\r\n$6\r\nlocked\r\n$1\r\n7\r\n$1\r\n3\r\n$2\r\n50\r\n\
+        $1\r\n9\r\n$4\r\nold\xff\r\n$0\r\n\r\n";
+    let mut intents = Intents::default();
+    intents.apply(&request(7, Step::Lock), holding(9), 50);
+    assert_eq!(intents.encode(), &stored[..]);
+    assert_eq!(Intents::decode(stored), Some(intents));
+    for length in 0..stored.len() {
+        assert_eq!(Intents::decode(&stored[..length]), None, "cut after {length} bytes");
+    }
+}
+
+#[test]
+fn a_key_has_a_bounded_number_of_intents() {
+    let mut intents = Intents::default();
+    for id in 0..MAX_INTENTS as u64 {
+        assert_eq!(
+            intents.apply(&request(id, Step::Open), Current::default(), 0),
+            Effect::Answer(Answer::Yes)
+        );
+    }
+    assert_eq!(intents.apply(&request(99, Step::Open), Current::default(), 0), Effect::Wait);
+    let locked = Effect::Answer(Answer::Locked(Bytes::new()));
+    assert_eq!(intents.clone().apply(&request(98, Step::Lock), holding(1), 0), locked);
+    intents.apply(&request(0, Step::Resolve), Current::default(), 0);
+    assert_eq!(
+        intents.apply(&request(99, Step::Open), Current::default(), 0),
+        Effect::Answer(Answer::Yes)
+    );
+}
+
+#[test]
+fn an_intent_is_abandoned_by_its_age_even_if_the_clock_went_back() {
+    let mut intents = Intents::default();
+    intents.apply(&request(1, Step::Open), Current::default(), 10_000);
+    let count = |now_ms| intents.abandoned(now_ms).count();
+    assert_eq!(count(10_000 + ABANDONED_AFTER_MS - 1), 0);
+    assert_eq!((count(10_000 + ABANDONED_AFTER_MS), count(0)), (1, 1));
+}
+
+#[test]
+fn a_source_that_was_written_in_spite_of_its_lock_is_kept() {
+    let kept = Effect::Answer(Answer::Yes);
+    for (locked, found, effect) in [(5, 5, Effect::Delete), (5, 6, kept), (0, 6, Effect::Delete)] {
+        let mut intents = Intents::default();
+        intents.apply(&request(1, Step::Lock), holding(locked), 0);
+        assert_eq!(intents.apply(&request(1, Step::Delete), holding(found), 0), effect);
+        assert!(intents.is_empty());
+    }
+}

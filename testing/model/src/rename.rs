@@ -1,0 +1,262 @@
+//! Pure. RENAME between shards in small, with the true rules of `renaming`: clients rename, write
+//! and delete a few keys, while requests fail, arrive late, and routers die.
+//!
+//! Each key with its intents is one linearizable object, which is what the ownership protocol
+//! provides. So a crash, a failover or a handoff appears here as a request that is refused, or
+//! whose outcome stays unknown.
+
+use bytes::Bytes;
+use handoff::invariants::Violation;
+use renaming::{Answer, Attempt, Current, Effect, Failure, Intents, Outcome, Rename, Request};
+use stateright::{Model, Property};
+
+use crate::exhaustive::Judged;
+
+const KEYS: usize = 3;
+/// More rounds of recovery than any world needs.
+const MAX_RECOVERIES: usize = 10;
+
+/// What clients rename, as places of keys, and what may go wrong.
+#[derive(Clone, Debug)]
+pub(crate) struct Renames {
+    pub(crate) name: &'static str,
+    pub(crate) about: &'static str,
+    renames: [(u8, u8); 2],
+    limits: Limits,
+}
+
+/// How often each thing may still happen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Limits {
+    /// Requests that fail, and routers that die.
+    faults: u8,
+    /// Routers that begin to finish a rename, whether or not it is abandoned.
+    recoveries: u8,
+    /// Writes and deletions by other clients.
+    writes: u8,
+}
+
+/// The scenarios. Keys 0 and 1 exist at the beginning.
+pub(crate) fn scenarios() -> Vec<Renames> {
+    let limits = Limits { faults: 2, recoveries: 1, writes: 1 };
+    let scenario = |(name, about, renames)| Renames { name, about, renames, limits };
+    let scenarios = [
+        ("rename-twice", "two clients send the same RENAME", [(0, 1), (0, 1)]),
+        ("rename-apart", "two clients give one key different names", [(0, 1), (0, 2)]),
+        ("rename-crossed", "each RENAME needs the other's source", [(0, 1), (1, 0)]),
+        ("rename-chain", "the target of one RENAME is the source of another", [(0, 1), (1, 2)]),
+    ];
+    scenarios.map(scenario).into()
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Key {
+    value: Option<u8>,
+    intents: Intents,
+}
+
+/// See the module.
+#[derive(Clone, Debug, PartialEq, Hash)]
+pub(crate) struct World {
+    keys: [Key; KEYS],
+    /// What a single Redis would hold, which renames at the moment of the commit.
+    expected: [Option<u8>; KEYS],
+    /// By the id of an attempt: whether it has committed, and what its client was told.
+    attempts: [(bool, Option<Outcome>); 2],
+    /// The attempts of clients, in the order of their ids, and then recoveries.
+    routers: Vec<Option<Attempt>>,
+    /// Requests that their router has given up on, and that may still arrive.
+    late: Vec<Request>,
+    left: Limits,
+    violation: Option<&'static str>,
+}
+
+/// What can happen; numbers are places in [`World`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Action {
+    Answer(usize),
+    Refuse(usize),
+    LoseConnection(usize),
+    KillRouter(usize),
+    ArriveLate(usize),
+    Recover(usize),
+    Write(usize, Option<u8>),
+}
+
+fn place(name: &[u8]) -> usize {
+    usize::from(name[0])
+}
+
+impl World {
+    /// What the shard of the request's key does; `None` if the request has to wait.
+    fn apply(&mut self, request: &Request) -> Option<Answer> {
+        let key = &mut self.keys[place(request.keys()[0])];
+        let record = key.value.map(|value| Bytes::from(vec![value]));
+        match key.intents.apply(request, Current { record, version: 0 }, 0) {
+            Effect::Wait => return None,
+            Effect::Answer(answer) => return Some(answer),
+            Effect::Delete => key.value = None,
+            Effect::Write(record) => {
+                key.value = Some(record[0]);
+                let Rename { id, source, target, .. } = &request.rename;
+                self.attempts[*id as usize].0 = true;
+                self.expected[place(target)] = self.expected[place(source)].take();
+            }
+        }
+        Some(Answer::Yes)
+    }
+
+    fn advance(&mut self, router: usize, result: Result<Answer, Failure>) {
+        let attempt = self.routers[router].take().map(|attempt| attempt.advance(result));
+        if let Some((_, told)) = self.attempts.get_mut(router) {
+            *told = attempt.as_ref().and_then(Attempt::outcome).cloned();
+        }
+        self.routers[router] = attempt.filter(|attempt| attempt.request().is_some());
+    }
+
+    fn answer(&mut self, router: usize) -> Option<()> {
+        let request = self.routers[router].as_ref()?.request()?;
+        let answer = self.apply(&request)?;
+        if answer == Answer::Missing && self.expected[place(&request.rename.source)].is_some() {
+            self.violation = Some("a key that exists is reported as missing");
+        }
+        self.advance(router, Ok(answer));
+        Some(())
+    }
+
+    fn is_locked(&self, key: usize) -> bool {
+        self.keys[key].intents.locked_databases().next().is_some()
+    }
+
+    fn unfinished(&self) -> impl Iterator<Item = &Rename> {
+        self.keys.iter().flat_map(|key| key.intents.abandoned(u64::MAX))
+    }
+
+    /// Every key that a client can read has the expected value, and no client was told wrong.
+    fn check(&self) -> Result<(), &'static str> {
+        self.violation.map_or(Ok(()), Err)?;
+        if (0..KEYS).any(|key| !self.is_locked(key) && self.keys[key].value != self.expected[key]) {
+            return Err("a readable key differs from what one Redis would hold");
+        }
+        let is_true = |(has_committed, told): &(bool, Option<Outcome>)| match told {
+            None | Some(Outcome::Failed(Failure::Unknown(_))) => true,
+            Some(outcome) => *has_committed == (*outcome == Outcome::Renamed),
+        };
+        if self.attempts.iter().all(is_true) { Ok(()) } else { Err("a client was told wrong") }
+    }
+
+    /// If all routers die now, recovery alone leaves the expected values and no intent.
+    fn check_recovery(mut self) -> Result<(), &'static str> {
+        for _ in 0..MAX_RECOVERIES {
+            let Some(rename) = self.unfinished().next().cloned() else { return self.check() };
+            self.routers.push(Some(Attempt::recover(rename)));
+            while self.answer(self.routers.len() - 1).is_some() {}
+        }
+        Err("recovery does not finish")
+    }
+}
+
+impl Renames {
+    fn rename(&self, id: usize) -> Rename {
+        let (source, target) = self.renames[id];
+        Rename { id: id as u64, database: 0, source: vec![source], target: vec![target] }
+    }
+}
+
+impl Judged for Renames {
+    fn judge(&self, world: &World) -> Result<(), Violation> {
+        let judged = world.check().and_then(|()| world.clone().check_recovery());
+        judged.map_err(|detail| Violation { invariant: "AtomicRename", detail: detail.to_owned() })
+    }
+}
+
+impl Model for Renames {
+    type State = World;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<World> {
+        let expected = [Some(0), Some(1), None];
+        // The keys are on different shards, so the first step does nothing.
+        let begun = |id| Some(Attempt::new(self.rename(id)).advance(Ok(Answer::No)));
+        vec![World {
+            keys: expected.map(|value| Key { value, ..Key::default() }),
+            expected,
+            attempts: Default::default(),
+            routers: (0..self.renames.len()).map(begun).collect(),
+            late: Vec::new(),
+            left: self.limits,
+            violation: None,
+        }]
+    }
+
+    fn actions(&self, world: &World, actions: &mut Vec<Action>) {
+        for router in (0..world.routers.len()).filter(|router| world.routers[*router].is_some()) {
+            actions.push(Action::Answer(router));
+            if world.left.faults > 0 {
+                let faults = [Action::Refuse, Action::LoseConnection, Action::KillRouter];
+                actions.extend(faults.map(|fault| fault(router)));
+            }
+        }
+        actions.extend((0..world.late.len()).map(Action::ArriveLate));
+        if world.left.recoveries > 0 {
+            actions.extend(world.unfinished().map(|rename| Action::Recover(rename.id as usize)));
+        }
+        for key in (0..2).filter(|key| world.left.writes > 0 && !world.is_locked(*key)) {
+            actions.extend([Action::Write(key, Some(9)), Action::Write(key, None)]);
+        }
+    }
+
+    fn next_state(&self, world: &World, action: Action) -> Option<World> {
+        let mut world = world.clone();
+        match action {
+            Action::Answer(router) => world.answer(router)?,
+            Action::Refuse(router) => {
+                world.left.faults -= 1;
+                world.advance(router, Err(Failure::Refused(Bytes::new())));
+            }
+            Action::LoseConnection(router) => {
+                world.left.faults -= 1;
+                world.late.extend(world.routers[router].as_ref()?.request());
+                world.advance(router, Err(Failure::Unknown(Bytes::new())));
+            }
+            Action::KillRouter(router) => {
+                world.left.faults -= 1;
+                world.late.extend(world.routers[router].take()?.request());
+            }
+            Action::ArriveLate(request) => {
+                let request = world.late.remove(request);
+                world.apply(&request)?;
+            }
+            Action::Recover(id) => {
+                world.left.recoveries -= 1;
+                world.routers.push(Some(Attempt::recover(self.rename(id))));
+            }
+            Action::Write(key, value) => {
+                world.left.writes -= 1;
+                (world.keys[key].value, world.expected[key]) = (value, value);
+            }
+        }
+        world.late.sort_unstable();
+        Some(world)
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![Property::always("AtomicRename", |model: &Self, world| model.judge(world).is_ok())]
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::exhaustive::search;
+
+    #[test]
+    fn renames_are_atomic_with_one_fault() {
+        for scenario in scenarios() {
+            let limits = Limits { faults: 1, recoveries: 1, writes: 0 };
+            let found = search(Renames { limits, ..scenario }, None);
+            assert!(found.is_exhausted, "{:?}", found.counterexample);
+            assert!(found.n_unique > 1_000, "{}", found.n_unique);
+        }
+    }
+}
