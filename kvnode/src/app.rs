@@ -16,7 +16,7 @@ use tokio_util::task::LocalPoolHandle;
 
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, Opened};
-use crate::executor::{Executor, ExecutorLimits, MAX_TRANSACTION_TIME};
+use crate::executor::{Executor, ExecutorLimits};
 use crate::metrics::Metrics;
 use crate::run_error::RunError;
 use crate::server::{DataEnd, DataServer};
@@ -24,8 +24,6 @@ use crate::upkeep;
 
 /// Why a part has ended that was not told to.
 const SILENT: &str = "nothing was said";
-/// What is written as one is one entry of the log, and has to fit into a frame between copies.
-const MAX_ATOMIC_BYTES_OF_COPIES: usize = 128 << 20;
 
 /// Runs a node until a signal says stop. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
@@ -152,13 +150,7 @@ pub(crate) fn assemble(
     if let Some(copy) = &opened.copy {
         copy.metrics.register(&mut registry);
     }
-    let limits = ExecutorLimits {
-        max_value_bytes: config.value_bytes_max,
-        max_reply_bytes: config.reply_bytes_max,
-        max_pending_bytes: config.pending_bytes_max,
-        max_atomic_bytes: config.copies.as_ref().map(|_| MAX_ATOMIC_BYTES_OF_COPIES),
-        max_transaction_time: MAX_TRANSACTION_TIME,
-    };
+    let limits = ExecutorLimits::of(config);
     let writer = opened.store.writer();
     let writer = writer.ok_or_else(|| RunError::ended("store", &"it has a writer already"))?;
     let (clock, identity) = (opened.clock.clone(), opened.identity.clone());

@@ -5,7 +5,6 @@ mod bit_field;
 mod bits;
 pub(crate) mod connection;
 mod counter;
-mod draft;
 mod dump;
 mod expiry;
 mod hash;
@@ -28,7 +27,6 @@ use resp::commands::Id;
 use crate::store::{Kind, RecordKey, StoreError};
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
-pub(crate) use draft::Draft;
 pub(crate) use dump::fuzz_payload;
 pub(crate) use keys::target;
 pub(crate) use piece::{Piece, PieceKind, ScanOptions};
@@ -39,19 +37,20 @@ const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong ki
 /// The records that a command works on. Expired records and tombstones are absent in it.
 pub(crate) trait Keyspace {
     /// The live record of a key.
-    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, StoreError>;
+    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure>;
+    /// A number that is different once the key has changed: its version, or a token while it is
+    /// missing.
+    fn watch(&mut self, key: &RecordKey) -> Result<i64, Failure>;
     /// Writes a record under a new version, which it returns.
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;
     /// Gives the live record of a key another expiry, and a new version.
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>);
-    /// Removes the record of a key.
+    /// Removes the record of a key. This counts as a change even if there is none.
     fn remove(&mut self, key: &RecordKey);
     /// The time by which records expire, in Unix milliseconds; the same all through a command.
     fn now_ms(&self) -> u64;
     /// The same, for a time to live that is given and counts from here.
-    fn life_from_ms(&mut self) -> u64 {
-        self.now_ms()
-    }
+    fn life_from_ms(&mut self) -> u64;
 }
 
 /// A value, and what it is.
@@ -79,18 +78,27 @@ pub(crate) struct Entry {
 /// Why a command gave no reply of its own. Nothing of it was applied.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Failure {
-    /// The text of the error reply, its code first.
+    /// An error that Redis gives too: the text of the reply, its code first. A script or a
+    /// transaction goes on after it, and is aborted by every other failure.
     #[error("{0}")]
     Refused(Cow<'static, str>),
+    /// The same where Redis would have succeeded: a limit of ours, or a feature that we lack.
+    #[error("{0}")]
+    Limit(Cow<'static, str>),
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Failure {
+    /// See [`Self::Limit`].
+    pub(crate) fn limit(text: impl Into<Cow<'static, str>>) -> Self {
+        Self::Limit(text.into())
+    }
+
     /// The text of the error reply.
     pub(crate) fn into_text(self) -> Cow<'static, str> {
         match self {
-            Self::Refused(text) => text,
+            Self::Refused(text) | Self::Limit(text) => text,
             Self::Store(error) => {
                 let error = error.or_fatal();
                 tracing::debug!(%error, "a command met damaged data");
@@ -151,7 +159,8 @@ impl<'a> Context<'a> {
         }
         let text =
             format!("ERR string exceeds maximum allowed size (proto-max-bulk-len): {limit} bytes");
-        Err(text.into())
+        // Redis refuses such a string too if it is above its own limit.
+        Err(if n_bytes > resp::MAX_BULK_BYTES { text.into() } else { Failure::limit(text) })
     }
 
     fn too_long(&self, n_bytes: usize) -> Failure {
@@ -160,7 +169,7 @@ impl<'a> Context<'a> {
             "ERR value of {n_bytes} bytes is over the limit of {limit} bytes (max value size); \
              store it in pieces or raise the limit"
         );
-        text.into()
+        Failure::limit(text)
     }
 
     /// Refuses a reply with so many bytes of values if that is too long.
@@ -169,12 +178,14 @@ impl<'a> Context<'a> {
         if n_bytes <= limit {
             return Ok(());
         }
-        Err(format!("ERR reply is over the limit of {limit} bytes; ask for fewer {of}").into())
+        Err(Failure::limit(format!(
+            "ERR reply is over the limit of {limit} bytes; ask for fewer {of}"
+        )))
     }
 
     /// What is there, whatever it is.
     fn entry(&mut self) -> Result<Option<Entry>, Failure> {
-        Ok(self.space.get(self.key)?)
+        self.space.get(self.key)
     }
 
     /// What is there, which has to be a string.
@@ -200,17 +211,12 @@ impl<'a> Context<'a> {
     }
 
     /// Writes a value, or removes the key where it would be expired at once.
-    fn put_unless_past(
-        &mut self,
-        value: impl Into<Value>,
-        expiry_ms: Option<u64>,
-    ) -> Result<(), Failure> {
-        if !self.is_past(expiry_ms) {
-            self.put(value, expiry_ms);
-        } else if self.entry()?.is_some() {
+    fn put_unless_past(&mut self, value: impl Into<Value>, expiry_ms: Option<u64>) {
+        if self.is_past(expiry_ms) {
             self.space.remove(self.key);
+        } else {
+            self.put(value, expiry_ms);
         }
-        Ok(())
     }
 
     /// Gives what is there another expiry, or removes it where that is past.

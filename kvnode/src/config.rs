@@ -117,12 +117,7 @@ impl Config {
 
     /// What the decoder of commands takes.
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
-        let limits = resp::Limits::default();
-        resp::Limits {
-            max_bulk_bytes: self.value_bytes_max.max(MAX_KEY_BYTES),
-            max_command_bytes: limits.max_command_bytes.max(self.value_bytes_max + MIB),
-            ..limits
-        }
+        resp::Limits::for_values(self.value_bytes_max.max(MAX_KEY_BYTES))
     }
 }
 

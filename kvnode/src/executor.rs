@@ -9,41 +9,52 @@ mod exec;
 mod greeting;
 mod info;
 mod keys;
+mod limits;
+mod missing_keys;
 mod range;
+mod rename;
+mod rename_index;
 mod requests;
 mod script;
 mod segments;
 mod tag_migration;
+mod time_limit;
 mod transaction;
+mod verdict;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::time::Duration;
 
 use handoff::{ClusterId, Server};
 use node_api::router_protocol::{Refusal, next_reply, parse_in, parse_range, parse_watch};
 use planted::Bug;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, lookup};
+use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Facts, ScriptTexts, SlowLog, Unlisted, answer_about_server};
-use ring::{RangeSet, RingRange};
+use ring::RangeSet;
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, Captured};
+pub(crate) use limits::{ExecutorLimits, MAX_TRANSACTION_TIME};
 pub(crate) use range::PieceDone;
+pub(crate) use rename::INTENTS_EXPIRY_MS;
 pub(crate) use requests::{ControlRequest, ControlSender, OpenedCapture};
 pub(crate) use segments::{Admission, PublishedView, Segments};
+pub(crate) use verdict::{Hold, Verdict};
 
 use crate::Access;
 use crate::command::connection::Session;
 use crate::command::{self, Context, Failure, Keyspace, Piece, Reply};
 use crate::metrics::Metrics;
-use crate::store::{BatchNo, HybridClock, Lease, Patience, RecordKey, Writer};
+use crate::store::{BatchNo, Durability, HybridClock, Patience, RecordKey, Writer};
 use doubt::InDoubt;
-use keys::collect_keys;
+use keys::{Guards, collect_keys};
+use missing_keys::MissingKeys;
+use rename_index::Renames;
 use script::ScriptRunner;
 use segments::Stats;
-use transaction::{Capture, Transaction};
+use transaction::{Capture, Data, Transaction};
+use verdict::Blocked;
 
 /// Memory for so many keys is kept from command to command.
 const MAX_KEPT_KEYS: usize = 1_024;
@@ -51,8 +62,6 @@ const NO_COMMAND_IN: &str = "ERR RINGKV.IN takes a database, then a command on k
 const DISK_FULL: &str = "ERR disk full: the volume has only its reserve left, and writes that \
     grow the data are refused; enlarge the volume, add a server, or delete keys (their space \
     comes back within half a minute)";
-const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range wait for a handoff to keep up; the \
-    command was not applied";
 
 /// Who this node is.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,100 +72,16 @@ pub(crate) struct Identity {
     pub(crate) server: Server,
 }
 
-/// That of every server.
-pub(crate) const MAX_TRANSACTION_TIME: Duration = Duration::from_secs(2);
-
-/// What commands may take.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct ExecutorLimits {
-    /// The longest value.
-    pub(crate) max_value_bytes: usize,
-    /// The longest reply to one command.
-    pub(crate) max_reply_bytes: usize,
-    /// How much may wait to be committed; past it commands wait.
-    pub(crate) max_pending_bytes: usize,
-    /// From so many written bytes on a script or a transaction grows no more.
-    pub(crate) max_atomic_bytes: Option<usize>,
-    /// How long the commands of one transaction may run: all others wait. Most take a moment.
-    pub(crate) max_transaction_time: Duration,
-}
-
-/// What came of a command.
-#[derive(Debug)]
-pub(crate) enum Verdict {
-    /// It is done; the reply may go out when this batch is released.
-    Answer(Reply, BatchNo),
-    /// As `Answer`, and then the connection ends.
-    Close(Reply),
-    /// It cannot run yet; nothing was applied. To be tried again.
-    Hold(Hold),
-    /// A cluster-wide command, to be done piece by piece.
-    Walk(Id),
-    /// To be answered when the view differs from this number, or after a while.
-    Watch(u64),
-}
-
-/// What a held command waits for.
-#[derive(Clone, Debug)]
-pub(crate) enum Hold {
-    /// Other segments. The text is the answer when the wait takes too long.
-    Segments(Cow<'static, str>),
-    /// The queue of a capture to fall below its limit.
-    Capture(Arc<CaptureQueue>),
-    /// Batches to be committed.
-    Backlog,
-    /// The other copies to confirm that this one acts as the server, after that time.
-    Lease(Arc<Lease>, Duration),
-}
-
-impl Hold {
-    /// The answer when the wait took too long.
-    pub(crate) fn too_long(&self) -> Cow<'static, str> {
-        match self {
-            Self::Segments(text) => text.clone(),
-            Self::Capture(_) => WRITES_SLOWED.into(),
-            Self::Backlog => {
-                "TRYAGAIN the disk does not keep up; the command was not applied".into()
-            }
-            Self::Lease(..) => {
-                "TRYAGAIN the other copies do not answer; the command was not applied".into()
-            }
-        }
-    }
-}
-
-/// Why a command did not run. Nothing of it was applied.
-#[derive(Debug)]
-enum Blocked {
-    /// A key is not served here, or not now.
-    Refused(Refusal),
-    /// A handoff that captures writes of this range does not keep up.
-    Captured(RingRange, Arc<CaptureQueue>),
-    /// Too much waits to be committed.
-    Backlog,
-    /// Another copy may act as this server by now.
-    Unconfirmed(Arc<Lease>, Duration),
-    Failed(Failure),
-}
-
-impl<T: Into<Failure>> From<T> for Blocked {
-    fn from(failure: T) -> Self {
-        Self::Failed(failure.into())
-    }
-}
-
 /// See the module.
 pub(crate) struct Executor {
-    writer: Writer,
-    clock: HybridClock,
+    data: Data,
     identity: Identity,
     access: Access,
     limits: ExecutorLimits,
     segments: Segments,
     captures: Vec<Capture>,
-    in_doubt: InDoubt,
+    renames: Renames,
     view: watch::Sender<PublishedView>,
-    stats: Stats,
     metrics: Arc<Metrics>,
     scripts: ScriptRunner,
     /// Those of clients that are connected to this node itself.
@@ -182,16 +107,20 @@ impl Executor {
         let view = segments.view(&identity.server, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
         Self {
-            writer,
-            clock,
+            data: Data {
+                writer,
+                clock,
+                in_doubt: InDoubt::default(),
+                missing: MissingKeys::new(),
+                stats,
+            },
             identity,
             access: Access::default(),
             limits,
             segments,
             captures: Vec::new(),
-            in_doubt: InDoubt::default(),
+            renames: Renames::default(),
             view,
-            stats,
             metrics,
             scripts: ScriptRunner::default(),
             script_texts: ScriptTexts::default(),
@@ -240,7 +169,7 @@ impl Executor {
         } else {
             (command, spec)
         };
-        self.was_long = spec.is_script() || spec.id == Id::RingkvExec;
+        self.was_long = spec.spread != Spread::One || spec.kind == Kind::Node;
         if !spec.takes(command.len()) {
             return answer_error(spec.arity_error());
         }
@@ -254,7 +183,7 @@ impl Executor {
             Kind::Read | Kind::Write => self.run_keyed(session, command, spec),
             Kind::Connection => {
                 let check = |given: &[u8]| self.access.check_password(given);
-                match session.answer(spec.id, command, self.clock.expiry_now(), check) {
+                match session.answer(spec.id, command, self.data.clock.expiry_now(), check) {
                     Ok(reply) if spec.id == Id::Quit => Ok(Verdict::Close(reply)),
                     outcome => answer(outcome),
                 }
@@ -303,33 +232,39 @@ impl Executor {
         let hash = self.key_hash();
         collect_keys(command, spec, hash, keys)?;
         self.check_keys(session, spec, keys)?;
-        let (now_ms, limits) = (self.now_ms(), self.limits);
-        let (mut space, scripts) = self.transaction_with_scripts(now_ms);
+        let limits = self.limits;
+        let (mut space, guards, scripts) = self.begin(session.marks());
         space.counts_hits = spec.kind == Kind::Read;
         let outcome = if spec.is_script() {
-            scripts.run(command, spec, hash, keys, &mut space, limits)
+            space.stage(limits.max_atomic_bytes);
+            scripts.run(command, spec, keys, &mut space, guards, limits).inspect(|_| space.commit())
         } else {
-            run_one(command, spec, keys, &mut space, limits)
+            run_one(command, spec, keys, &mut space, limits).map_err(Blocked::Failed)
         };
         match outcome {
             Ok(reply) => Ok(Verdict::Answer(reply, space.depends_on())),
             // An error that says what was read waits for it as any answer does.
-            Err(Failure::Refused(text)) => {
-                Ok(Verdict::Answer(Reply::Error(text), space.depends_on()))
+            Err(Blocked::Failed(failure)) => {
+                Ok(Verdict::Answer(Reply::Error(failure.into_text()), space.depends_on()))
             }
-            Err(failure) => Err(failure.into()),
+            Err(blocked) => Err(blocked),
         }
     }
 
-    /// One command's view of the records.
+    /// The records as the server's own work sees them at this time.
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
-        self.transaction_with_scripts(now_ms).0
+        Transaction::new(&mut self.data, &self.captures, now_ms, self.limits.max_transaction_time)
     }
 
-    /// The same, and what runs scripts on it.
-    fn transaction_with_scripts(&mut self, now_ms: u64) -> (Transaction<'_>, &mut ScriptRunner) {
-        let Self { writer, clock, captures, in_doubt, scripts, stats, .. } = self;
-        (Transaction::new(writer, clock, captures, in_doubt, &mut stats.lookups, now_ms), scripts)
+    /// A client's view of the records, and what a script needs beside it.
+    fn begin<'a>(
+        &'a mut self,
+        marks: &'a RangeSet,
+    ) -> (Transaction<'a>, Guards<'a>, &'a mut ScriptRunner) {
+        let (now_ms, hash) = (self.now_ms(), self.key_hash());
+        let Self { data, segments, captures, renames, scripts, limits, .. } = self;
+        let space = Transaction::new(data, captures, now_ms, limits.max_transaction_time);
+        (space, Guards { hash, segments, captures, renames, marks: Some(marks) }, scripts)
     }
 
     /// Everything that may keep a command from running, before anything of it is applied.
@@ -341,14 +276,15 @@ impl Executor {
     ) -> Result<(), Blocked> {
         let is_write = spec.kind == Kind::Write;
         let n_checked = if planted::is(Bug::ScriptChecksFirstKey) { 1 } else { keys.len() };
+        let guards = self.guards(session);
         for key in keys.iter().take(n_checked) {
-            self.check_key(session, key, is_write)?;
+            guards.check(key, is_write)?;
         }
         self.check_room(is_write && command::grows(spec.id))
     }
 
     fn check_room(&mut self, grows: bool) -> Result<(), Blocked> {
-        if grows && self.writer.store().is_disk_full() {
+        if grows && self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
         self.check_backlog()
@@ -360,20 +296,7 @@ impl Executor {
 
     /// Whether so much waits to be committed that commands have to wait.
     pub(crate) fn has_backlog(&mut self) -> bool {
-        self.writer.pending_bytes() > self.limits.max_pending_bytes
-    }
-
-    /// Whether a write has to wait, because a handoff that captures it does not keep up. `part`
-    /// is the part of a capture's ranges that is to be written.
-    fn check_captures(&self, part: impl Fn(&RangeSet) -> Option<RingRange>) -> Result<(), Blocked> {
-        for capture in &self.captures {
-            if let Some(range) = part(&capture.ranges)
-                && capture.queue.over_limit()
-            {
-                return Err(Blocked::Captured(range, Arc::clone(&capture.queue)));
-            }
-        }
-        Ok(())
+        self.data.writer.pending_bytes() > self.limits.max_pending_bytes
     }
 
     /// The verdict for what did not run. A router is told at once, and the range that is refused to
@@ -411,6 +334,7 @@ impl Executor {
         match id {
             Id::RingkvExec => self.exec(session, command),
             Id::RingkvHello => answer(self.hello(session, command)),
+            Id::RingkvRename => self.rename(session, command),
             Id::RingkvResume => {
                 session.resume(parse_range(command)?);
                 Ok(Verdict::Answer(Reply::Ok, 0))
@@ -428,16 +352,28 @@ impl Executor {
 
     /// Closes the open batch, if there is anything in it; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
-        self.writer.seal(patience)
+        self.data.writer.seal(patience)
+    }
+
+    /// Has all writes so far synced soon, and returns the watch that tells when. `None` if replies
+    /// wait for the disk anyway.
+    pub(crate) fn request_sync(&mut self) -> Option<watch::Receiver<BatchNo>> {
+        if self.data.writer.store().durability() == Durability::Always {
+            return None;
+        }
+        self.seal(Patience::None);
+        let store = self.data.writer.store();
+        store.request_sync();
+        Some(store.durable_watch())
     }
 
     pub(crate) fn released(&self) -> BatchNo {
-        self.writer.store().released()
+        self.data.writer.store().released()
     }
 
     /// Whether there is something to seal.
     pub(crate) fn has_open_writes(&self) -> bool {
-        self.writer.last_batch() == self.writer.open_batch()
+        self.data.writer.last_batch() == self.data.writer.open_batch()
     }
 
     pub(crate) fn segments(&self) -> &Segments {
@@ -445,7 +381,7 @@ impl Executor {
     }
 
     pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
-        self.writer.store().released_watch()
+        self.data.writer.store().released_watch()
     }
 
     pub(crate) const fn limits(&self) -> &ExecutorLimits {

@@ -55,7 +55,7 @@ impl Node {
             max_value_bytes: 1 << 24,
             max_reply_bytes: 1 << 24,
             max_pending_bytes: 1 << 26,
-            max_atomic_bytes: None,
+            max_atomic_bytes: 1 << 24,
             max_transaction_time: MAX_TRANSACTION_TIME,
         };
         let metrics = Arc::new(Metrics::register(&mut Registry::default()));

@@ -36,6 +36,8 @@ pub(crate) use metrics::HandoffMetrics;
 pub(crate) use rate_limit::RateLimit;
 pub use rests::Rests;
 pub(crate) use throttle::Throttle;
+#[cfg(test)]
+pub(crate) use wire::MAX_FRAME_BYTES;
 pub(crate) use wire::{LENGTH_BYTES, ToTarget, check_any as fuzz_frames};
 
 /// The bounds of handoffs.

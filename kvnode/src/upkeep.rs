@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use crate::admin::CopyApi;
-use crate::executor::{ControlRequest, ControlSender};
+use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS};
 use crate::metrics::Metrics;
 use crate::store::{Due, HybridClock, Store, StoreError, Sweeper};
 
@@ -25,6 +25,8 @@ const SWEEP_RECORDS: usize = 256;
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
 /// Between two looks when more is due, so that clients are served in between.
 const SWEEP_GAP: Duration = Duration::from_millis(2);
+/// Between two reports of abandoned renames.
+const RENAMES_PAUSE: Duration = Duration::from_millis(500);
 /// Between two looks at the space on the disk.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
 /// Between two looks at the versions that are reserved.
@@ -50,6 +52,7 @@ pub(crate) fn start(
 ) {
     let (requests, metrics) = (requests.clone(), Arc::clone(metrics));
     tokio::spawn(count(store.clone(), clock.clone(), requests.clone(), metrics, drain.token()));
+    tokio::spawn(report_renames(store.clone(), requests.clone(), drain.token()));
     tokio::spawn(sweep(store.clone(), clock.clone(), requests, drain.token()));
     tokio::spawn(manage_space(store.clone(), drain.token()));
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
@@ -133,6 +136,25 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
         }
         if !goes_on(&drain, if due.has_more { SWEEP_GAP } else { SWEEP_PAUSE }).await {
             return;
+        }
+    }
+}
+
+/// Has abandoned renames reported to routers, and drops the index entries of finished ones.
+async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken) {
+    let mut had_finished = false;
+    while goes_on(&drain, RENAMES_PAUSE).await {
+        let (reported, answer) = oneshot::channel();
+        let _ = requests.send(ControlRequest::ReportRenames { reported });
+        let Ok(has_finished) = answer.await else { return };
+        // One round later, their removal has been committed.
+        if std::mem::replace(&mut had_finished, has_finished) {
+            let store = store.clone();
+            match shell::blocking::run(move || store.prune_index_from(INTENTS_EXPIRY_MS)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => report(error, "cannot prune the index of renames"),
+                Err(_) => return,
+            }
         }
     }
 }

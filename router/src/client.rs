@@ -16,6 +16,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use planted::Bug;
 use resp::redis::{Session, SlowCommand};
 use resp::{CommandDecoder, ReadAhead};
 use ring::HashTags;
@@ -122,7 +123,12 @@ pub(crate) struct Core {
     pub(crate) ending: bool,
     /// It is to end at the first moment at which nothing of it is unanswered.
     pub(crate) draining: bool,
-    /// The connection failed; everything for it is dropped.
+    /// Replies cannot be delivered any more. The commands that have arrived are still executed.
+    pub(crate) is_gone: bool,
+    /// Whether its command may be sent on a range that is refused to others. A step of a rename
+    /// must not wait behind the commands that wait for that rename.
+    pub(crate) overtakes: bool,
+    /// The router has disconnected it; everything for it is dropped.
     pub(crate) dead: bool,
 }
 
@@ -161,6 +167,8 @@ impl Client {
             look_at: memory::LOOK_BYTES,
             ending: false,
             draining: thread.is_ending(),
+            is_gone: false,
+            overtakes: false,
             dead: false,
         };
         let waker = RefCell::new(Waker::noop().clone());
@@ -219,9 +227,7 @@ impl Client {
             return waker.wake_by_ref();
         }
         let much = core.output.len() >= MUCH_OUTPUT;
-        if core.flush(&mut Context::from_waker(&waker)).is_err() {
-            core.die();
-        }
+        core.flush(&mut Context::from_waker(&waker));
         let is_over = core.ending && core.slots.is_empty();
         if core.dead || much || is_over || core.share.is_counted() {
             waker.wake_by_ref();
@@ -319,7 +325,7 @@ impl Core {
 
     /// Whether everything is answered and written that will be.
     pub(crate) fn is_over(&self) -> bool {
-        self.ending && self.slots.is_empty() && self.output.is_empty()
+        self.ending && !self.stalled && self.slots.is_empty() && self.output.is_empty()
     }
 
     /// Whether everything that has arrived is answered.
@@ -346,15 +352,23 @@ impl Core {
         self.waiting_bytes = 0;
     }
 
-    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) -> io::Result<()> {
+    /// Writes what the client takes, or drops it if the client is gone.
+    pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         self.awaits_exec = false;
         match &mut self.sink {
             Sink::Stream(stream) => {
                 while !self.output.is_empty() {
-                    match self.output.poll_write(stream, cx)? {
-                        Poll::Ready(n) => {
+                    match self.output.poll_write(stream, cx) {
+                        Poll::Ready(Ok(n)) => {
                             self.thread.counters.output_bytes.add(n);
                             self.output.advance(n);
+                        }
+                        Poll::Ready(Err(_)) if planted::is(Bug::CloseDropsCommands) => {
+                            return self.die();
+                        }
+                        Poll::Ready(Err(_)) => {
+                            self.is_gone = true;
+                            self.output.clear();
                         }
                         Poll::Pending => break,
                     }
@@ -370,7 +384,6 @@ impl Core {
                 }
             }
         }
-        Ok(())
     }
 
     pub(crate) fn push_slot(&mut self, database: u8, len: usize, work: Work) {

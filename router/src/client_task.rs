@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use renaming::Request;
 use resp::Command;
 use shell::net::{TcpStream, close};
 use tokio::io::AsyncReadExt;
@@ -40,6 +41,16 @@ pub(crate) async fn submit(command: Command, reply: oneshot::Sender<Bytes>, shar
 
 /// Has one command of the router's own executed, in any database; `None` where it is not answered.
 pub(crate) async fn submit_to(database: u8, command: Command, shard: &Rc<Shard>) -> Option<Bytes> {
+    run_once(database, shard, |client| Client::put(client, command, shard)).await
+}
+
+/// The same for a step of a rename.
+pub(crate) async fn submit_step(request: &Request, shard: &Rc<Shard>) -> Option<Bytes> {
+    let put = |client: &Rc<Client>| Client::put_step(client, request, shard);
+    run_once(request.rename.database, shard, put).await
+}
+
+async fn run_once(database: u8, shard: &Rc<Shard>, put: impl FnOnce(&Rc<Client>)) -> Option<Bytes> {
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &shard.thread);
     {
@@ -47,7 +58,7 @@ pub(crate) async fn submit_to(database: u8, command: Command, shard: &Rc<Shard>)
         core.ending = true;
         core.session.enter(database);
     }
-    Client::put(&client, command, shard);
+    put(&client);
     run(&client, shard).await;
     reply.await.ok()
 }
@@ -92,7 +103,10 @@ fn poll(
             shard.thread.awake.heard(core.session.id(), core.in_flight, now);
         }
         let was_full = core.is_full();
-        if !core.awaits_exec && core.flush(cx).is_err() || core.dead {
+        if !core.awaits_exec {
+            core.flush(cx);
+        }
+        if core.dead {
             return Poll::Ready(true);
         }
         if was_full && !core.is_full() {
@@ -104,11 +118,12 @@ fn poll(
         }
         if core.may_read() {
             match core.poll_read(room, cx) {
-                Poll::Ready(Ok(())) => {
+                Poll::Ready(read) => {
+                    // A reset ends the input like a close: what has arrived is still executed.
+                    core.ending |= read.is_err();
                     has_read = true;
                     continue;
                 }
-                Poll::Ready(Err(_)) => return Poll::Ready(true),
                 Poll::Pending if core.draining && core.is_idle() => {
                     core.ending = has_looked;
                     return Poll::Ready(has_looked);

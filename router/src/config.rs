@@ -65,7 +65,8 @@ pub struct Config {
     pub upstream_queue_bytes_max: usize,
     /// The longest value, in bytes, over RESP and HTTP.
     pub value_bytes_max: usize,
-    /// The longest answer of a server, in bytes.
+    /// The longest answer of a server, in bytes. A longer one ends a connection that all clients
+    /// share, so this is above every limit that a server can have.
     pub reply_bytes_max: usize,
     /// The most bytes of keys that one KEYS may answer.
     pub keys_reply_bytes_max: usize,
@@ -99,7 +100,7 @@ impl Config {
             clients_bytes_max: 1024 * MIB,
             upstream_queue_bytes_max: 64 * MIB,
             value_bytes_max: 16 * MIB,
-            reply_bytes_max: 256 * MIB,
+            reply_bytes_max: resp::MAX_BULK_BYTES + MIB,
             keys_reply_bytes_max: 64 * MIB,
             server_wait: Duration::from_secs(5),
             refusal_wait: Duration::from_secs(10),

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::Context;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
+use futures_util::future::join;
 use resp::Command;
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::drain::DrainToken;
@@ -16,6 +17,7 @@ use tokio::task::spawn_local;
 use tokio::time::{Instant, sleep};
 
 use crate::client_task;
+use crate::rename;
 use crate::script_keeper;
 use crate::shard::Shard;
 use crate::stall_clock::LOOK_EVERY;
@@ -34,7 +36,7 @@ pub(crate) struct DataThread {
     pub(crate) listener: Listening,
     pub(crate) tables: watch::Receiver<Arc<Table>>,
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// New scripts for the cluster to keep, on one of the threads.
+    /// New scripts for the cluster to keep, on the one thread that does background work.
     pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
     pub(crate) drain: DrainToken,
     /// See [`crate::awake`]. Only for a thread of its own, in real time.
@@ -48,8 +50,10 @@ impl DataThread {
         let shard = Shard::new(thread);
         let listener = TcpListener::from_std(listener).context("use the listener")?;
         let following = spawn_local(follow_tables(tables, Rc::clone(&shard)));
-        let keeping =
-            new_scripts.map(|new| spawn_local(script_keeper::keep_all(new, Rc::clone(&shard))));
+        let keeping = new_scripts.map(|new| {
+            let scripts = script_keeper::keep_all(new, Rc::clone(&shard));
+            spawn_local(join(scripts, rename::recover_all(Rc::clone(&shard))))
+        });
         spawn_local(tick(Rc::clone(&shard)));
         if stays_awake {
             let thread = Rc::clone(&shard.thread);

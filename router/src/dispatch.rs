@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::BytesMut;
+use renaming::Request;
 use resp::commands::{CommandSpec, Id, Kind, Spread};
 use resp::redis::{Outcome, Reply, Unlisted, answer_about_server};
 use resp::{Command, Decoded, encode};
@@ -56,6 +57,16 @@ impl Client {
     /// Takes one command that did not come over the connection.
     pub(crate) fn put(client: &Rc<Self>, command: Command, shard: &Rc<Shard>) {
         client.core.borrow_mut().accept(client, command, shard, shard.thread.now());
+    }
+
+    /// Takes one step of a rename.
+    pub(crate) fn put_step(client: &Rc<Self>, request: &Request, shard: &Rc<Shard>) {
+        let core = &mut *client.core.borrow_mut();
+        core.overtakes = true;
+        let (hash, [key, _]) = (core.key_hash(), request.keys());
+        let (frame, point) = (request.command().into_raw(), hash.point(key));
+        let work = Work::One { frame, point, writes: true, several: false, sent: false };
+        core.begin(client, hash.database, 0, work, shard, shard.thread.now());
     }
 }
 
@@ -117,6 +128,10 @@ impl Core {
             let error = parked.why.error(now - parked.since);
             let failed = slot.fail(error, &mut self.session);
             self.attempts = 0;
+            if self.is_gone && failed.is_some() {
+                // Else each of its remaining commands could wait as long, with nobody to tell.
+                self.take_no_more();
+            }
             match failed {
                 Some(reply) => self.done(place, reply),
                 None if self.go_on_after_lookup(place) => {}
@@ -360,7 +375,11 @@ impl Core {
             Work::Done(_) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
                 let upstream = shard.owner(*point, by_table)?.upstream.link(apart);
-                upstream.check(*point)?;
+                if self.overtakes {
+                    upstream.check_open()?;
+                } else {
+                    upstream.check(*point)?;
+                }
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
                 self.in_flight += 1;
@@ -441,6 +460,10 @@ fn group(
             waiting.push(key);
             result = result.and(found);
         }
+    }
+    if result.is_err() && gather.is_transaction() {
+        // A server applies its part as one, so it must get all of it at once.
+        waiting.extend(std::mem::take(&mut groups).into_values().flat_map(|(_, keys)| keys));
     }
     gather.put_back(waiting);
     (groups, result)

@@ -41,11 +41,15 @@ pub(crate) fn outcome_unknown(server: &str) -> Bytes {
 pub(crate) const NOT_UNDERSTOOD: Bytes =
     Bytes::from_static(b"ERR a server gave an answer that is not understood");
 
+/// Whether this text of an error reply says that the command may have been applied.
+pub(crate) fn is_outcome_unknown(text: &Bytes) -> bool {
+    text.starts_with(OUTCOME_UNKNOWN.as_bytes())
+}
+
 /// Keeps the first error of the parts of a command, unless another one says that its part may have
 /// been applied.
 pub(crate) fn keep_error(kept: &mut Option<Bytes>, text: Bytes) {
-    let is_unknown = |text: &Bytes| text.starts_with(OUTCOME_UNKNOWN.as_bytes());
-    if kept.as_ref().is_none_or(|kept| !is_unknown(kept) && is_unknown(&text)) {
+    if kept.as_ref().is_none_or(|kept| !is_outcome_unknown(kept) && is_outcome_unknown(&text)) {
         *kept = Some(text);
     }
 }

@@ -134,7 +134,7 @@ pub(crate) async fn serve(
         .with_state(api);
     let over = drain.clone();
     tokio::select! {
-        () = node_api::serve(listener, routes, drain) => Ok(()),
+        () = node_api::serve_writes(listener, routes, drain) => Ok(()),
         () = async { over.signaled().await; tokio::time::sleep(drain_wait).await } => {
             tracing::warn!("some HTTP requests were not answered in time");
             Ok(())

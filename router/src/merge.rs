@@ -13,6 +13,9 @@ use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
 /// The answer to what has nothing else to say.
 pub(crate) const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
 
+/// The most bytes that the replies of all servers to one read may have together.
+const MAX_MERGED_BYTES: usize = 256 << 20;
+
 /// A key's place in [`Gather`].
 pub(crate) type KeyIndex = u32;
 
@@ -38,6 +41,7 @@ pub(crate) struct Gather {
     parts: Vec<Vec<KeyIndex>>,
     under_way: usize,
     applied: usize,
+    n_reply_bytes: usize,
     sum: i64,
     /// By key, where the answer has an element for each.
     elements: Vec<Value>,
@@ -102,6 +106,7 @@ impl Gather {
             parts: Vec::new(),
             under_way: 0,
             applied: 0,
+            n_reply_bytes: 0,
             sum: 0,
             error: None,
         }
@@ -123,6 +128,11 @@ impl Gather {
     /// Whether it may change something.
     pub(crate) fn writes(&self) -> bool {
         self.writes
+    }
+
+    /// Whether its parts are those of a transaction.
+    pub(crate) const fn is_transaction(&self) -> bool {
+        matches!(self.whole, Whole::Transaction(..))
     }
 
     /// Whether its answer counts for what the client sends behind it.
@@ -194,6 +204,12 @@ impl Gather {
     /// The answer of a server, or an error in place of it.
     pub(crate) fn answer(&mut self, part: u32, reply: &Bytes) {
         let keys = self.take_part(part);
+        self.n_reply_bytes += reply.len();
+        if self.n_reply_bytes > MAX_MERGED_BYTES && !self.writes {
+            let text =
+                format!("ERR reply is over the limit of {MAX_MERGED_BYTES} bytes; read less");
+            return keep_error(&mut self.error, text.into());
+        }
         match Value::parse(reply) {
             Ok(Value::Error(error)) => return keep_error(&mut self.error, error),
             Ok(Value::Simple(_)) if self.spread() == Spread::Ok => {}
@@ -220,7 +236,11 @@ impl Gather {
     /// The answer for the client, whose session keeps the versions of keys that it watches.
     pub(crate) fn finish(self, session: &mut Session) -> Value {
         if let Some(error) = &self.error {
-            return error_with_note(error, &self.note());
+            let note = self.note();
+            // That code tells clients that nothing was applied.
+            let partial = error.strip_prefix(b"EXECABORT Transaction").filter(|_| !note.is_empty());
+            let partial = partial.map(|rest| [b"ERR one server's part was", rest].concat().into());
+            return error_with_note(partial.as_ref().unwrap_or(error), &note);
         }
         match self.whole {
             Whole::Transaction(_, joins) => {

@@ -1,119 +1,117 @@
-//! Shell. RENAME where the new name lives on another server. The value is copied there, and then
-//! the old name is deleted, unless it has changed by then: so it is copied once more. Whatever
-//! fails, no value is lost; at worst both names are left.
+//! Shell. Sends the steps of a RENAME whose keys have no common hash tag, and finishes the renames
+//! that other routers have abandoned. The crate `renaming` decides which step is next.
 
+use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use resp::redis::how_to_join_keys;
+use renaming::{Answer, Attempt, Failure, Outcome, Rename, Request};
 use resp::{Command, Protocol, Value};
-use ring::HashTags;
+use shell::rng::{OsRng, Rng as _};
+use tokio::task::spawn_local;
+use tokio::time::sleep;
 
-use crate::client::Outcome;
-use crate::client_task::submit_to;
-use crate::error_replies::NOT_UNDERSTOOD;
+use crate::client;
+use crate::client_task::submit_step;
+use crate::error_replies::{NOT_UNDERSTOOD, is_outcome_unknown};
 use crate::merge::OK;
 use crate::shard::Shard;
 use crate::upstream::Destination;
 
-/// Copies of a value that changes all the time.
-const MAX_COPIES: u32 = 16;
+/// The longest pause after an aborted attempt. It is random, so that two renames that need each
+/// other's keys do not collide again.
+const MAX_BACKOFF_MS: u64 = 50;
+/// Between two checks for abandoned renames.
+const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
 
-/// What a key holds, when it expires, and a digest.
-const READ: &str = "local value = redis.call('DUMP', KEYS[1]) \
-    return {value, redis.call('PEXPIRETIME', KEYS[1]), redis.sha1hex(value or '')}";
-/// Deletes a key that holds what has this digest and expires then.
-const DELETE: &str = "local value = redis.call('DUMP', KEYS[1]) \
-    local is_same = value and redis.sha1hex(value) == ARGV[1] \
-        and redis.call('PEXPIRETIME', KEYS[1]) == tonumber(ARGV[2]) \
-    return is_same and redis.call('DEL', KEYS[1]) or 0";
-
-const NO_SUCH_KEY: Bytes = Bytes::from_static(b"ERR no such key");
-const BOTH_MAY_BE_LEFT: &[u8] = b" (the new name has the value; the old one may be left)";
-const ENDS: Bytes = Bytes::from_static(b"TRYAGAIN the router ends; try again");
-
-/// A value, when it expires, and its digest.
-struct Found {
-    value: Bytes,
-    expiry_ms: i64,
-    digest: Bytes,
-}
+const NO_SUCH_KEY: &str = "ERR no such key";
+const CONTENDED: &str = "TRYAGAIN the rename was interrupted again and again by other renames or \
+    by slow servers; nothing was renamed; try again";
+const NOT_UPGRADED: &str = "TRYAGAIN a server is not upgraded yet, and cannot rename keys without \
+    a common hash tag; nothing was renamed; try again when the upgrade is done";
+const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
 /// Carries out a RENAME and answers it.
 pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, shard: Rc<Shard>) {
-    let servers = Servers { database, shard };
-    let [old, new] = [1, 2].map(|place| command.arg(place).unwrap_or_default());
-    let value = servers.rename(old, new).await.unwrap_or_else(Value::Error);
+    let [source, target] = [1, 2].map(|place| command.arg(place).unwrap_or_default().to_vec());
+    let (thread, rename) = (&shard.thread, Rename { id: 0, database, source, target });
+    let began = thread.now();
+    let value = loop {
+        let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
+        match run(attempt, &shard).await {
+            Outcome::Renamed => break OK,
+            Outcome::NoSuchKey => break Value::Error(NO_SUCH_KEY.into()),
+            Outcome::Failed(Failure::Refused(text) | Failure::Unknown(text)) => {
+                break Value::Error(text);
+            }
+            Outcome::Aborted if began + thread.refusal_wait() <= thread.now() => {
+                break Value::Error(CONTENDED.into());
+            }
+            Outcome::Aborted => {
+                sleep(Duration::from_millis(OsRng.next_u64() % MAX_BACKOFF_MS)).await;
+            }
+        }
+    };
     let mut reply = BytesMut::new();
     value.encode(&mut reply, Protocol::Resp2);
-    if to.client.complete(to.sequence, to.part, Outcome::Reply(reply.freeze())) {
+    if to.client.complete(to.sequence, to.part, client::Outcome::Reply(reply.freeze())) {
         to.client.flush();
     }
 }
 
-struct Servers {
-    database: u8,
-    shard: Rc<Shard>,
+/// Finishes the renames that servers report as abandoned, until it is dropped. Several routers may
+/// finish the same one.
+pub(crate) async fn recover_all(shard: Rc<Shard>) {
+    let under_way = Rc::new(RefCell::new(BTreeSet::new()));
+    loop {
+        sleep(RECOVERY_PAUSE).await;
+        for rename in shard.abandoned_renames() {
+            let id = rename.id;
+            if under_way.borrow_mut().insert(id) {
+                let (shard, under_way) = (Rc::clone(&shard), Rc::clone(&under_way));
+                spawn_local(async move {
+                    let outcome = run(Attempt::recover(rename), &shard).await;
+                    tracing::debug!(id, ?outcome, "tried to finish an abandoned rename");
+                    under_way.borrow_mut().remove(&id);
+                });
+            }
+        }
+    }
 }
 
-impl Servers {
-    /// # Errors
-    /// The text of the error reply.
-    async fn rename(&self, old: &[u8], new: &[u8]) -> Result<Value, Bytes> {
-        let mut copy = None;
-        for _ in 0..MAX_COPIES {
-            let Some(found) = self.read(old).await? else {
-                self.take_back(new, copy).await?;
-                return Err(NO_SUCH_KEY);
-            };
-            let expiry = found.expiry_ms.max(0).to_string();
-            let words = [b"RESTORE", new, expiry.as_bytes(), &found.value, b"REPLACE", b"ABSTTL"];
-            self.ask(&words).await?;
-            let is_deleted = self.delete(old, &found).await;
-            if is_deleted.map_err(|error| [&error, BOTH_MAY_BE_LEFT].concat())? {
-                return Ok(OK);
+/// Runs an attempt until its outcome is known. Its last step goes on in the background.
+async fn run(mut attempt: Attempt, shard: &Rc<Shard>) -> Outcome {
+    loop {
+        match (attempt.outcome(), attempt.request()) {
+            (None, Some(request)) => attempt = attempt.advance(send(&request, shard).await),
+            (outcome, last) => {
+                if let Some(request) = last {
+                    let shard = Rc::clone(shard);
+                    spawn_local(async move { send(&request, &shard).await });
+                }
+                return outcome.cloned().unwrap_or(Outcome::Aborted);
             }
-            copy = Some(found);
         }
-        self.take_back(new, copy).await?;
-        let remedy = how_to_join_keys(self.shard.thread.hash_tags() == HashTags::On);
-        let text = format!(
-            "TRYAGAIN the key changes all the time, and its new name lives on another server; \
-             nothing was renamed; try again, or {remedy}"
-        );
-        Err(text.into())
     }
+}
 
-    async fn read(&self, key: &[u8]) -> Result<Option<Found>, Bytes> {
-        let answer = self.ask(&[b"EVAL", READ.as_bytes(), b"1", key]).await?;
-        let Some([value, expiry, digest]) = answer.as_slice() else { return Err(NOT_UNDERSTOOD) };
-        let Some(value) = value.as_bytes().cloned() else { return Ok(None) };
-        let expiry_ms = expiry.as_integer().ok_or(NOT_UNDERSTOOD)?;
-        let digest = digest.as_bytes().cloned().ok_or(NOT_UNDERSTOOD)?;
-        Ok(Some(Found { value, expiry_ms, digest }))
+async fn send(request: &Request, shard: &Rc<Shard>) -> Result<Answer, Failure> {
+    let reply = submit_step(request, shard).await.ok_or(Failure::Unknown(STOPPING.into()))?;
+    match Value::parse(&reply) {
+        Ok(Value::Error(text)) => Err(failure(text)),
+        Ok(value) => Answer::parse(&value).ok_or(Failure::Unknown(NOT_UNDERSTOOD)),
+        Err(_) => Err(Failure::Unknown(NOT_UNDERSTOOD)),
     }
+}
 
-    /// Whether that was there still.
-    async fn delete(&self, key: &[u8], found: &Found) -> Result<bool, Bytes> {
-        let expiry = found.expiry_ms.to_string();
-        let words = [b"EVAL", DELETE.as_bytes(), b"1", key, &found.digest, expiry.as_bytes()];
-        Ok(self.ask(&words).await?.as_integer() == Some(1))
-    }
-
-    /// Nothing is renamed after all.
-    async fn take_back(&self, new: &[u8], copy: Option<Found>) -> Result<(), Bytes> {
-        if let Some(copy) = copy {
-            self.delete(new, &copy).await?;
-        }
-        Ok(())
-    }
-
-    async fn ask(&self, words: &[&[u8]]) -> Result<Value, Bytes> {
-        let reply = submit_to(self.database, Command::new(words), &self.shard).await.ok_or(ENDS)?;
-        match Value::parse(&reply) {
-            Ok(Value::Error(error)) => Err(error),
-            Ok(value) => Ok(value),
-            Err(_) => Err(NOT_UNDERSTOOD),
-        }
+fn failure(text: Bytes) -> Failure {
+    if is_outcome_unknown(&text) {
+        Failure::Unknown(text)
+    } else if text.starts_with(b"ERR unknown command") || text.starts_with(b"ERR RINGKV.IN") {
+        Failure::Refused(NOT_UPGRADED.into())
+    } else {
+        Failure::Refused(text)
     }
 }

@@ -23,7 +23,7 @@ pub(crate) enum Route {
     },
     /// Send each server the part with its keys.
     Gather(&'static CommandSpec),
-    /// Copy what has the first name to the second one's server, and then delete it.
+    /// Rename a key to a name that may live on another server.
     Rename,
     /// Go over the whole ring.
     Walk(Box<Walk>),
@@ -72,7 +72,7 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     match spec.spread {
         Spread::One => one(),
         Spread::Together if !keys.all(|key| hash.joins(point, hash.point(key))) => match spec.id {
-            Id::Rename => Route::Rename,
+            Id::Rename => spec.check_keys(command).map_or_else(Route::Refuse, |()| Route::Rename),
             _ => Route::Refuse(crossslot(hash.hash_tags == HashTags::On)),
         },
         Spread::Together => one(),

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
+use renaming::Rename;
 use resp::redis::{Facts, Sampler};
 use ring::{Point, RingRange};
 use tokio::sync::Notify;
@@ -70,6 +71,11 @@ impl Shard {
             None => None,
         };
         Err(WaitReason::Unowned(expected.map(ToString::to_string)))
+    }
+
+    /// The renames that servers ask routers to finish.
+    pub(crate) fn abandoned_renames(&self) -> Vec<Rename> {
+        self.table.borrow().abandoned_renames.clone()
     }
 
     /// Goes over to another table. Connections to servers that stay are kept.

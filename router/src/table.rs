@@ -10,6 +10,7 @@ use std::sync::Arc;
 use handoff::{Epoch, Incarnation};
 use node_api::router_protocol::{Lookups, Replication, Stored};
 use node_api::{Membership, NodeView};
+use renaming::Rename;
 use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
 
 /// A server's place in [`Table::nodes`].
@@ -70,6 +71,8 @@ pub(crate) struct Table {
     pub(crate) lookups: Lookups,
     /// What holds for every key.
     pub(crate) replication: Replication,
+    /// The renames that servers ask routers to finish.
+    pub(crate) abandoned_renames: Vec<Rename>,
 }
 
 impl Table {
@@ -128,6 +131,10 @@ impl Table {
             stored,
             lookups,
             replication: replication.filter(|_| unclaimed.is_empty()).unwrap_or_default(),
+            abandoned_renames: views
+                .values()
+                .flat_map(|view| view.abandoned_renames.clone())
+                .collect(),
         }
     }
 

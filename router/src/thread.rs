@@ -114,10 +114,7 @@ impl Thread {
 
     /// What the decoder takes of this client.
     pub(crate) fn limits_for(&self, session: &Session) -> Limits {
-        let (max_bulk_bytes, usual) = (self.config.value_bytes_max, Limits::default());
-        // The longest value has to fit into a command, together with its key and options.
-        let max_command_bytes = usual.max_command_bytes.max(max_bulk_bytes.saturating_add(1 << 20));
-        let limits = Limits { max_bulk_bytes, max_command_bytes, ..usual };
+        let limits = Limits::for_values(self.config.value_bytes_max);
         if session.is_locked() { limits_before_password(limits) } else { limits }
     }
 

@@ -118,6 +118,17 @@ impl Upstream {
         if queue.blocks_point(point) {
             return Err(blocked(&queue));
         }
+        self.check_room(&queue)
+    }
+
+    /// Whether a command has to wait that may overtake refused ones.
+    pub(crate) fn check_open(&self) -> Result<(), WaitReason> {
+        let queue = self.queue.borrow();
+        if queue.is_leaving() { Err(WaitReason::Lost) } else { self.check_room(&queue) }
+    }
+
+    #[inline]
+    fn check_room(&self, queue: &Queue) -> Result<(), WaitReason> {
         if queue.unsent_bytes() >= self.thread.config.upstream_queue_bytes_max {
             return Err(WaitReason::Busy(self.node.name.to_string()));
         }

@@ -7,7 +7,7 @@ use node_api::router_protocol::Refusal;
 /// Why a command waits. Nothing of it was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// The range is held until a handoff is decided.
+    /// The range is held until a handoff or a rename is decided.
     Frozen,
     /// The server no longer owns the range and the new owner is not known yet.
     Moved,
@@ -41,7 +41,9 @@ impl WaitReason {
     pub(crate) fn error(&self, waited: Duration) -> String {
         let seconds = waited.as_secs_f64();
         let cause = match self {
-            Self::Frozen => "the key's range is changing its server".to_owned(),
+            Self::Frozen => {
+                "the key's range is changing its server, or the key is being renamed".to_owned()
+            }
             Self::Moved => "the new server of the key's range is not known".to_owned(),
             Self::Loading(why) => format!("the key's server does not serve yet: {why}"),
             Self::Unowned(Some(server)) => {

@@ -20,6 +20,6 @@ pub use http::{HttpClient, HttpError, MAX_ANSWER_BYTES};
 pub use origin::check_origin;
 pub use router_protocol::{Claim, NodeView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};
-pub use server::serve;
+pub use server::{serve, serve_writes};
 pub use types::*;
 pub use usage::process_usage;

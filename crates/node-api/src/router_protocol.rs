@@ -15,7 +15,8 @@ use std::ops::AddAssign;
 
 use bytes::Bytes;
 use handoff::{Epoch, Server};
-use resp::commands::lookup;
+use renaming::Rename;
+use resp::commands::{Id, lookup};
 use resp::redis::{Reply, Transaction, Watched, parse_count, parse_integer};
 use resp::{Command, Value};
 use ring::{Point, RangeMap, RingRange};
@@ -135,7 +136,9 @@ impl Refusal {
         match self {
             Self::Loading(why) => format!("LOADING {why}").into(),
             Self::Frozen(_) => {
-                "TRYAGAIN the key's range is being handed over; the command was not applied".into()
+                "TRYAGAIN the key's range is being handed over, or the key is being renamed; the \
+                 command was not applied"
+                    .into()
             }
             Self::Moved { owner: Some(owner), .. } => {
                 format!("MOVED key belongs to {owner}; connect to the router").into()
@@ -265,7 +268,8 @@ pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
 /// The first key of a command. A script without keys runs anywhere, and always where its text lies.
 pub fn first_key(command: &Command) -> Option<Bytes> {
     let spec = lookup(command.name())?;
-    let place = spec.key_places(command).next().or_else(|| spec.is_script().then_some(1))?;
+    let is_first_word = spec.is_script() || spec.id == Id::RingkvRename;
+    let place = spec.key_places(command).next().or_else(|| is_first_word.then_some(1))?;
     command.arg_bytes(place)
 }
 
@@ -336,6 +340,9 @@ pub struct NodeView {
     /// Its followers.
     #[serde(default)]
     pub replication: Replication,
+    /// Renames that a router should finish, because their own router may have died.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub abandoned_renames: Vec<Rename>,
 }
 
 /// The results of key lookups since a server started.

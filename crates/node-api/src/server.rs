@@ -27,8 +27,25 @@ const MAX_HEAD_WAIT: Duration = Duration::from_secs(75);
 /// Serves until told to end, and then until the requests at hand are answered. Pages of others
 /// change nothing here; see [`check_origin`].
 pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
-    let max_connections = open_files::at_most(MAX_CONNECTIONS, Purpose::Requests);
-    serve_some(listener, routes, drain, max_connections, MAX_HEAD_WAIT).await;
+    serve_some(listener, routes, drain, max_connections(), protocol(MAX_HEAD_WAIT)).await;
+}
+
+/// The same, but a request that has arrived is carried out even if its client closes the
+/// connection without waiting for the response.
+pub async fn serve_writes(listener: TcpListener, routes: Router, drain: DrainToken) {
+    let mut http = protocol(MAX_HEAD_WAIT);
+    http.half_close(true);
+    serve_some(listener, routes, drain, max_connections(), http).await;
+}
+
+fn max_connections() -> usize {
+    open_files::at_most(MAX_CONNECTIONS, Purpose::Requests)
+}
+
+fn protocol(max_head_wait: Duration) -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(max_head_wait);
+    http
 }
 
 async fn serve_some(
@@ -36,13 +53,11 @@ async fn serve_some(
     routes: Router,
     drain: DrainToken,
     max_connections: usize,
-    max_head_wait: Duration,
+    http: http1::Builder,
 ) {
     let routes = routes.layer(from_fn(refuse_foreign_pages));
     let mut listener = BoundedListener::new(listener, "HTTP", max_connections);
     let open = GracefulShutdown::new();
-    let mut http = http1::Builder::new();
-    http.timer(TokioTimer::new()).header_read_timeout(max_head_wait);
     loop {
         let (stream, slot) = tokio::select! {
             accepted = listener.accept() => accepted,
@@ -100,7 +115,7 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound");
         let routes = Router::new().route("/", get(async || "here\n"));
-        tokio::spawn(serve_some(listener, routes, token, max_connections, max_head_wait));
+        tokio::spawn(serve_some(listener, routes, token, max_connections, protocol(max_head_wait)));
         (address, drain)
     }
 

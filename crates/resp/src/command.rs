@@ -208,6 +208,12 @@ impl Spans {
         }
     }
 
+    /// The first word, which is the command's name.
+    pub(crate) fn first_in<'a>(&self, frame: &'a [u8]) -> Option<&'a [u8]> {
+        let span = self.as_slice().first()?;
+        frame.get(span.start as usize..span.end as usize)
+    }
+
     #[inline]
     fn as_slice(&self) -> &[Span] {
         match self {

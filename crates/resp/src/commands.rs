@@ -83,20 +83,30 @@ pub enum Spread {
 /// The longest key that servers store.
 pub const MAX_KEY_BYTES: usize = 65_519;
 
+/// Whether a key can be stored.
+///
+/// # Errors
+/// The text of the error reply.
+#[inline]
+pub fn check_key_length(key: &[u8]) -> Result<(), String> {
+    #[cold]
+    fn too_long(length: usize) -> String {
+        format!(
+            "ERR key of {length} bytes is over the limit of {MAX_KEY_BYTES} bytes; use a shorter \
+             key, such as a hash of this one"
+        )
+    }
+    if key.len() <= MAX_KEY_BYTES { Ok(()) } else { Err(too_long(key.len())) }
+}
+
 impl CommandSpec {
     /// Whether every key of a command can be stored.
     ///
     /// # Errors
     /// The text of the error reply.
     pub fn check_keys(&self, command: &Command) -> Result<(), String> {
-        let mut lengths =
-            self.key_places(command).filter_map(|place| Some(command.arg(place)?.len()));
-        lengths.find(|length| *length > MAX_KEY_BYTES).map_or(Ok(()), |length| {
-            Err(format!(
-                "ERR key of {length} bytes is over the limit of {MAX_KEY_BYTES} bytes; use a \
-                 shorter key, such as a hash of this one"
-            ))
-        })
+        let mut keys = self.key_places(command).filter_map(|place| command.arg(place));
+        keys.try_for_each(check_key_length)
     }
 
     /// Whether a command of so many words, name included, may be this one.

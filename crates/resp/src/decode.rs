@@ -216,13 +216,23 @@ enum Progress {
 }
 
 impl Frame {
+    /// Whether an argument above the limit may be the serialized form of a value within it.
+    /// RINGKV.IN and RINGKV.EXEC wrap commands that a router has already checked.
+    #[cold]
+    fn takes_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
+        let name = self.spans.first_in(buffer).unwrap_or_default();
+        let carriers = ["RESTORE", "RINGKV.RENAME", "RINGKV.IN", "RINGKV.EXEC"];
+        bytes - limits.max_bulk_bytes <= crate::MAX_PAYLOAD_OVERHEAD_BYTES
+            && carriers.iter().any(|carrier| crate::is_keyword(name, carrier))
+    }
+
     /// Goes over the arguments that are whole in `buffer`.
     #[inline]
     fn advance(&mut self, buffer: &[u8], limits: &Limits) -> Result<Progress, ProtocolError> {
         while self.args_left > 0 {
             let rest = buffer.get(self.position..).unwrap_or_default();
             let Some((size, bytes)) = read_header(rest)? else { return Ok(Progress::Partial) };
-            if bytes > limits.max_bulk_bytes {
+            if bytes > limits.max_bulk_bytes && !self.takes_payload(buffer, bytes, limits) {
                 let limit = limits.max_bulk_bytes;
                 return Ok(Progress::Refused(Refusal::ArgumentTooLarge { bytes, limit }));
             }

@@ -31,6 +31,6 @@ pub use command::{Command, is_keyword};
 pub use decode::{CommandDecoder, Decoded};
 pub use encode::Protocol;
 pub use error::{ProtocolError, Refusal};
-pub use limits::{Limits, MAX_BULK_BYTES};
+pub use limits::{Limits, MAX_BULK_BYTES, MAX_PAYLOAD_OVERHEAD_BYTES};
 pub use reply::ReplyDecoder;
 pub use value::Value;

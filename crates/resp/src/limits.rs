@@ -4,6 +4,10 @@
 /// as in Redis.
 pub const MAX_BULK_BYTES: usize = 512 * 1024 * 1024;
 
+/// How much longer than a value its serialized form may be. The commands that carry this form, such
+/// as RESTORE, may exceed [`Limits::max_bulk_bytes`] by so much.
+pub const MAX_PAYLOAD_OVERHEAD_BYTES: usize = 256;
+
 /// What a decoder accepts.
 ///
 /// A well-framed command over a limit is skipped and refused, and the connection goes on; an
@@ -22,6 +26,20 @@ pub struct Limits {
     pub max_reply_depth: usize,
     /// Bytes of a whole reply frame. Default 512 MiB.
     pub max_reply_bytes: usize,
+}
+
+impl Limits {
+    /// The defaults, widened so that a command can carry a value of this size.
+    #[must_use]
+    pub fn for_values(max_value_bytes: usize) -> Self {
+        const REST_OF_COMMAND_BYTES: usize = 1024 * 1024;
+        let usual = Self::default();
+        Self {
+            max_bulk_bytes: max_value_bytes,
+            max_command_bytes: usual.max_command_bytes.max(max_value_bytes + REST_OF_COMMAND_BYTES),
+            ..usual
+        }
+    }
 }
 
 impl Default for Limits {

@@ -2,7 +2,7 @@
 
 use memchr::memchr;
 
-use crate::{HashTags, Point};
+use crate::{HashTags, Point, RingRange};
 
 /// So many upper bits of a point are its slot. A slot has one owner where hash tags count.
 const SLOT_BITS: u32 = 24;
@@ -79,6 +79,12 @@ impl Point {
     /// The first point of its slot.
     pub(crate) const fn slot_start(self) -> Self {
         Self(self.0 & !INSIDE_SLOT)
+    }
+
+    /// All points of its slot.
+    #[must_use]
+    pub fn slot(self) -> RingRange {
+        RingRange::new(self.slot_start(), Self(self.0 | INSIDE_SLOT)).unwrap_or(RingRange::FULL)
     }
 }
 

@@ -165,7 +165,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> Outcome {
         n_seen += value.len().max(result.len());
         if n_seen > MAX_OPERATION_BYTES {
             let text = format!("ERR BITOP over more than {MAX_OPERATION_BYTES} bytes; take fewer");
-            return Err(text.into());
+            return Err(Failure::limit(text));
         }
         if number == 0 {
             result = value.to_vec();

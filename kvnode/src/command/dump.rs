@@ -9,7 +9,8 @@ use crc::{CRC_64_REDIS, Crc};
 use resp::is_keyword;
 
 use super::{
-    Context, Entry, Kind, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, Value, hash, parse_integer,
+    Context, Entry, Failure, Kind, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, Value, hash,
+    parse_integer,
 };
 
 /// That of Redis 7.0. What it and its successors write of strings has not changed since the first.
@@ -69,10 +70,17 @@ fn put_text(bytes: &mut BytesMut, text: &[u8]) {
     bytes.put_slice(text);
 }
 
-/// All lengths in the long form, which is as good as the short ones.
+/// In the shortest form, which keeps a payload within [`resp::MAX_PAYLOAD_OVERHEAD_BYTES`] of the
+/// stored value: only texts of 16 KiB or more take one byte more than they do in a stored hash.
 fn put_length(bytes: &mut BytesMut, length: usize) {
-    bytes.put_u8(0x80);
-    bytes.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+    match (u8::try_from(length), u16::try_from(length)) {
+        (Ok(length @ ..0x40), _) => bytes.put_u8(length),
+        (_, Ok(length @ ..0x4000)) => bytes.put_u16(0x4000 | length),
+        _ => {
+            bytes.put_u8(0x80);
+            bytes.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
+        }
+    }
 }
 
 pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
@@ -99,9 +107,11 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
     let ttl = u64::try_from(ctx.integer(2)?);
     let ttl = ttl.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
-    let value = decode(&payload, ctx.max_value_bytes)?;
+    // A payload with the right checksum is one that Redis would take.
+    let value = decode(&payload, ctx.max_value_bytes)
+        .map_err(|text| if text == BAD_DATA { Failure::limit(text) } else { text.into() })?;
     let from_ms = if is_at || ttl == 0 { 0 } else { ctx.space.life_from_ms() };
-    ctx.put_unless_past(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)))?;
+    ctx.put_unless_past(value, (ttl > 0).then(|| from_ms.saturating_add(ttl)));
     Ok(Reply::Ok)
 }
 

@@ -78,7 +78,7 @@ impl Hash {
                 "ERR a hash takes {limit} bytes at most; spread its fields over several, or use \
                  keys of their own"
             );
-            return Err(text.into());
+            return Err(Failure::limit(text));
         } else {
             ctx.put(Value { kind: Kind::Hash, bytes: bytes.freeze() }, self.expiry_ms);
         }
@@ -313,8 +313,11 @@ pub(super) fn scan(ctx: &mut Context<'_>) -> Outcome {
             return Err(SYNTAX_ERROR.into());
         }
     }
-    let fields = Hash::read(ctx)?.into_fields()?;
-    let fields = fields.filter(|(field, _)| pattern.as_ref().is_none_or(|it| it.matches(field)));
-    let words = fields.flat_map(|(field, value)| [Reply::Bulk(field), Reply::Bulk(value)]);
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(words.collect())]))
+    let mut words = Vec::new();
+    for (field, value) in Hash::read(ctx)?.into_fields()? {
+        if pattern.as_ref().map_or(Ok(true), |it| it.matches(&field)).map_err(Failure::limit)? {
+            words.extend([Reply::Bulk(field), Reply::Bulk(value)]);
+        }
+    }
+    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(words)]))
 }

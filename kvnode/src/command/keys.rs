@@ -9,14 +9,15 @@ use super::{Context, Entry, Failure, Outcome, Reply, SYNTAX_ERROR, Value};
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
 pub(super) fn delete(ctx: &mut Context<'_>) -> Outcome {
-    let mut deleted = 0;
+    // All reads come first, so that one that fails leaves every key in place.
+    let mut found = Vec::new();
     for key in ctx.keys {
-        if ctx.space.get(key)?.is_some() {
-            ctx.space.remove(key);
-            deleted += 1;
-        }
+        found.extend(ctx.space.get(key)?.map(|_| key));
     }
-    Ok(Reply::Integer(deleted))
+    found.sort_unstable();
+    found.dedup();
+    found.iter().for_each(|key| ctx.space.remove(key));
+    Ok(Reply::count(found.len()))
 }
 
 pub(super) fn exists(ctx: &mut Context<'_>) -> Outcome {

@@ -117,7 +117,7 @@ pub(super) fn lcs(ctx: &mut Context<'_>) -> Outcome {
     let [one, other] = <[Bytes; 2]>::try_from(strings).map_err(|_| SYNTAX_ERROR)?;
     if one.len().saturating_mul(other.len()) > MAX_PAIRS {
         let text = format!("ERR the strings are too long: {MAX_PAIRS} pairs of bytes at most");
-        return Err(text.into());
+        return Err(Failure::limit(text));
     }
     let matches = matches(&one, &other);
     let length: usize = matches.iter().map(|one| one.length).sum();

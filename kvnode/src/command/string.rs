@@ -68,14 +68,14 @@ pub(super) fn set(ctx: &mut Context<'_>) -> Outcome {
     let value = ctx.value(2)?;
     let is_conditional = options.only_absent || options.only_present;
     if !is_conditional && !options.get && !options.keep_ttl {
-        ctx.put_unless_past(value, expiry_ms)?;
+        ctx.put_unless_past(value, expiry_ms);
         return Ok(Reply::Ok);
     }
     let old = if options.get { ctx.get()? } else { ctx.entry()? };
     let refused = (options.only_absent && old.is_some()) || (options.only_present && old.is_none());
     if !refused {
         let kept = old.as_ref().and_then(|entry| entry.expiry_ms).filter(|_| options.keep_ttl);
-        ctx.put_unless_past(value, expiry_ms.or(kept))?;
+        ctx.put_unless_past(value, expiry_ms.or(kept));
     }
     Ok(match (options.get, refused) {
         (true, _) => Reply::value(old.map(|entry| entry.value)),
@@ -97,7 +97,7 @@ pub(super) fn set_ex(ctx: &mut Context<'_>, form: Form) -> Outcome {
     let name = if form == SECONDS { "setex" } else { "psetex" };
     let expiry_ms = read_expiry(ctx, ctx.arg(2), form, name)?;
     let value = ctx.value(3)?;
-    ctx.put_unless_past(value, Some(expiry_ms))?;
+    ctx.put_unless_past(value, Some(expiry_ms));
     Ok(Reply::Ok)
 }
 

@@ -43,14 +43,10 @@ fn conflict(entry: Option<&Entry>) -> Outcome {
     Ok(Reply::Array(vec![Reply::Integer(0), found_reply(entry)]))
 }
 
-/// That of each key, 0 where there is none.
+/// What EXEC compares for each watched key.
 pub(super) fn versions(ctx: &mut Context<'_>) -> Outcome {
-    let mut versions = Vec::with_capacity(ctx.keys.len());
-    for key in ctx.keys {
-        let entry = ctx.space.get(key)?;
-        versions.push(version_reply(entry.map_or(0, |entry| entry.version)));
-    }
-    Ok(Reply::Array(versions))
+    let versions = ctx.keys.iter().map(|key| ctx.space.watch(key).map(Reply::Integer));
+    Ok(Reply::Array(versions.collect::<Result<_, _>>()?))
 }
 
 pub(super) fn get(ctx: &mut Context<'_>) -> Outcome {

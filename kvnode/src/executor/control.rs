@@ -4,10 +4,10 @@ use node_api::NodeView;
 use shell::clock::since_boot;
 
 use super::check::check_point;
+use super::keys::check_captures;
 use super::segments::Stats;
 use super::transaction::Capture;
 use super::{ControlRequest, Executor, OpenedCapture, PublishedView, Segments};
-use crate::command::Keyspace as _;
 use crate::store::RecordKey;
 
 impl Executor {
@@ -16,14 +16,15 @@ impl Executor {
         match request {
             ControlRequest::Publish { segments, applied } => {
                 self.publish(segments);
-                let _ = applied.send(self.writer.last_batch());
+                let _ = applied.send(self.data.writer.last_batch());
                 return true;
             }
             ControlRequest::OpenCapture { id, ranges, queue, opened } => {
                 self.captures.retain(|capture| capture.id != id);
                 self.captures.push(Capture { id, ranges, queue });
-                let version = self.clock.last_version();
-                let _ = opened.send(OpenedCapture { batch: self.writer.last_batch(), version });
+                let version = self.data.clock.last_version();
+                let _ =
+                    opened.send(OpenedCapture { batch: self.data.writer.last_batch(), version });
             }
             ControlRequest::CloseCapture { id, closed } => {
                 self.captures.retain(|capture| capture.id != id);
@@ -31,19 +32,22 @@ impl Executor {
                 return true;
             }
             ControlRequest::Stored(stored) => {
-                self.stats.stored = stored;
+                self.data.stats.stored = stored;
                 self.tell_view();
             }
             ControlRequest::Sample(replication) => {
-                let Stats { sampler, stored, .. } = &mut self.stats;
+                let Stats { sampler, stored, .. } = &mut self.data.stats;
                 sampler.record(since_boot(), self.metrics.total_commands(), stored.bytes);
-                self.stats.replication = replication;
+                self.data.stats.replication = replication;
                 self.tell_view();
             }
             ControlRequest::Expire { keys, removed } => {
                 let now_ms = self.now_ms();
                 keys.iter().for_each(|key| self.expire(key, now_ms));
                 let _ = removed.send(());
+            }
+            ControlRequest::ReportRenames { reported } => {
+                let _ = reported.send(self.report_renames());
             }
             ControlRequest::MigrateTags { request, done } => {
                 let _ = done.send(self.migrate_tags(request));
@@ -53,15 +57,20 @@ impl Executor {
     }
 
     fn publish(&mut self, segments: Segments) {
-        self.segments = segments;
+        let former = std::mem::replace(&mut self.segments, segments);
+        let Segments { ranges, hash_tags, .. } = &self.segments;
+        if (former.ranges.ranges(), former.hash_tags) != (ranges.ranges(), *hash_tags) {
+            self.data.missing.retain(|point| ranges.get(point).is_some());
+            self.load_renames();
+        }
         self.tell_view();
     }
 
     /// Tells routers what is another than they know.
-    fn tell_view(&mut self) {
+    pub(super) fn tell_view(&mut self) {
         let server = &self.identity.server;
         self.view.send_if_modified(|known| {
-            let view = self.segments.view(server, known.number, &self.stats);
+            let view = self.segments.view(server, known.number, &self.data.stats);
             let has_changed = PublishedView::new(&view) != *known;
             if has_changed {
                 *known = PublishedView::new(&NodeView { view: known.number + 1, ..view });
@@ -73,12 +82,12 @@ impl Executor {
     /// Removes a record that is expired and served here.
     fn expire(&mut self, key: &RecordKey, now_ms: u64) {
         let point = key.point();
-        let is_held = self.check_captures(|ranges| ranges.range_of(point)).is_err();
+        let is_held = check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
         if is_held || check_point(&self.segments, point).is_err() {
             return;
         }
         // Who looks at what has expired removes it.
-        if let Err(error) = self.transaction(now_ms).get(key) {
+        if let Err(error) = self.transaction(now_ms).load(key) {
             let error = error.or_fatal();
             tracing::debug!(%error, "a record that may be expired cannot be read");
         }

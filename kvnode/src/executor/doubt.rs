@@ -35,25 +35,26 @@ impl InDoubt {
 impl Executor {
     /// The time by which records expire.
     pub(super) fn now_ms(&mut self) -> u64 {
-        let now_ms = self.clock.expiry_now();
-        if !self.in_doubt.lives.is_empty() {
+        let now_ms = self.data.clock.expiry_now();
+        if !self.data.in_doubt.lives.is_empty() {
             self.set_lives_right();
         }
         now_ms
     }
 
     fn set_lives_right(&mut self) {
-        let step_ms = self.clock.stepped_ms().wrapping_sub(self.in_doubt.stepped_ms);
-        if step_ms == 0 && self.clock.is_in_doubt() {
+        let step_ms = self.data.clock.stepped_ms().wrapping_sub(self.data.in_doubt.stepped_ms);
+        if step_ms == 0 && self.data.clock.is_in_doubt() {
             return;
         }
-        let mut lives = std::mem::take(&mut self.in_doubt.lives);
-        // Where a key is not served any more it is left alone.
+        let mut lives = std::mem::take(&mut self.data.in_doubt.lives);
+        // Where a key is not served any more, or is being renamed, it is left alone.
         lives.retain(|(key, _)| step_ms != 0 && check_point(&self.segments, key.point()).is_ok());
+        lives.retain(|(key, _)| !self.renames.is_locked(key));
         // By this time nothing has expired.
         let mut transaction = self.transaction(0);
         for (key, expiry_ms) in lives {
-            match transaction.get(&key) {
+            match transaction.load(&key) {
                 Ok(Some(entry)) if entry.expiry_ms == Some(expiry_ms) => {
                     transaction.set_expiry(&key, &entry, Some(expiry_ms.wrapping_add(step_ms)));
                 }

@@ -6,16 +6,16 @@ use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
 use resp::redis::{PasswordCheck, Transaction, Watched, may_be_queued};
-use tokio::time::Instant;
 
-use super::script::TOO_LARGE;
 use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
 use crate::command::connection::Session;
-use crate::command::{self, Keyspace as _, Reply};
+use crate::command::{self, Failure, Keyspace as _, Reply};
 use crate::store::RecordKey;
 
-const TOO_LONG: &str = "ERR the transaction ran for too long; this command was not applied";
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
+
+/// A command of a transaction, with its keys.
+type Queued<'a> = (&'a Command, &'static CommandSpec, Vec<RecordKey>);
 
 impl Executor {
     /// Has a client's session remember the versions of keys.
@@ -48,8 +48,9 @@ impl Executor {
         let hash = self.key_hash();
         let versions: Vec<_> =
             watched.iter().map(|key| (RecordKey::of(hash, &key.key), key.version)).collect();
+        let guards = self.guards(session);
         for (key, _) in &versions {
-            self.check_key(session, key, false)?;
+            guards.check(key, false)?;
         }
         let (mut parts, mut grows) = (Vec::with_capacity(commands.len()), false);
         for command in &commands {
@@ -60,47 +61,67 @@ impl Executor {
             let is_write = spec.kind == Kind::Write;
             if parts.is_empty() || !planted::is(Bug::ExecChecksFirstCommand) {
                 for key in &keys {
-                    self.check_key(session, key, is_write)?;
+                    guards.check(key, is_write)?;
                 }
             }
             grows |= is_write && command::grows(spec.id);
             parts.push((command, spec, keys));
         }
         self.check_room(grows)?;
+        self.run_queued(session, &versions, &parts)
+    }
 
-        let (now_ms, limits) = (self.now_ms(), self.limits);
-        let (mut space, scripts) = self.transaction_with_scripts(now_ms);
-        for (key, version) in versions {
-            let found = space.get(&key)?.map_or(0, |entry| entry.version);
-            if i64::try_from(found) != Ok(version) && !planted::is(Bug::ExecIgnoresWatch) {
+    fn run_queued(
+        &mut self,
+        session: &mut Session,
+        watched: &[(RecordKey, i64)],
+        queued: &[Queued<'_>],
+    ) -> Result<Verdict, Blocked> {
+        let (limits, marks) = (self.limits, session.marks().clone());
+        let (mut space, guards, scripts) = self.begin(&marks);
+        for (key, version) in watched {
+            if space.watch(key)? != *version && !planted::is(Bug::ExecIgnoresWatch) {
                 return Ok(Verdict::Answer(Reply::NullArray, space.depends_on()));
             }
         }
-        let most_pending = limits.max_atomic_bytes.map(|max| max + space.pending_bytes());
-        let began = Instant::now();
-        let (mut replies, mut n_bytes) = (Vec::with_capacity(parts.len()), 0);
-        for (command, spec, keys) in parts {
-            let limit = limits.max_reply_bytes;
-            let limits =
-                ExecutorLimits { max_reply_bytes: limit.saturating_sub(n_bytes), ..limits };
-            let outcome = if n_bytes > limit {
-                Err(format!("ERR reply is over the limit of {limit} bytes; not applied").into())
-            } else if began.elapsed() > limits.max_transaction_time {
-                Err(TOO_LONG.into())
-            } else if most_pending.is_some_and(|most| space.pending_bytes() > most) {
-                Err(TOO_LARGE.into())
-            } else if spec.is_script() {
-                scripts.run(command, spec, hash, &keys, &mut space, limits)
+        space.stage(limits.max_atomic_bytes);
+        let mut reply_bytes_left = limits.max_reply_bytes;
+        let replies = queued.iter().map(|(command, spec, keys)| {
+            let remaining = ExecutorLimits { max_reply_bytes: reply_bytes_left, ..limits };
+            space.counts_hits = spec.kind == Kind::Read;
+            let outcome = if spec.is_script() {
+                scripts.run(command, spec, keys, &mut space, guards, remaining)
             } else if keys.is_empty() {
                 let check = |_: &[u8]| PasswordCheck::Unknown;
-                session.answer(spec.id, command, now_ms, check).map_err(Into::into)
+                session.answer(spec.id, command, space.now_ms(), check).map_err(Into::into)
             } else {
-                run_one(command, spec, &keys, &mut space, limits)
+                run_one(command, spec, keys, &mut space, remaining).map_err(Blocked::Failed)
             };
-            let reply = outcome.unwrap_or_else(|failure| Reply::Error(failure.into_text()));
-            n_bytes += reply.n_bytes();
-            replies.push(reply);
-        }
-        Ok(Verdict::Answer(Reply::Array(replies), space.depends_on()))
+            let reply = match outcome {
+                Err(Blocked::Failed(Failure::Refused(text))) => Reply::Error(text),
+                outcome => outcome?,
+            };
+            reply_bytes_left = reply_bytes_left.checked_sub(reply.n_bytes()).ok_or_else(|| {
+                let limit = limits.max_reply_bytes;
+                Failure::limit(format!("ERR reply is over the limit of {limit} bytes; read less"))
+            })?;
+            space.check_limits()?;
+            Ok(reply)
+        });
+        let reply = match replies.collect() {
+            Ok(replies) => {
+                space.commit();
+                Reply::Array(replies)
+            }
+            Err(Blocked::Failed(failure)) => Reply::Error(aborted(&failure.into_text()).into()),
+            Err(blocked) => return Err(blocked),
+        };
+        Ok(Verdict::Answer(reply, space.depends_on()))
     }
+}
+
+/// The reply to a transaction of which nothing was applied because of this error.
+fn aborted(error: &str) -> String {
+    let reason = error.strip_prefix("ERR ").unwrap_or(error);
+    format!("EXECABORT Transaction discarded because of: {reason}")
 }

@@ -45,7 +45,7 @@ impl Executor {
             return Err(text.into());
         }
         session.greet_router(hello.reads_resp3);
-        let answers_after_fsync = self.writer.store().durability() == Durability::Always;
+        let answers_after_fsync = self.data.writer.store().durability() == Durability::Always;
         Ok(Welcome { answers_after_fsync }.reply())
     }
 }

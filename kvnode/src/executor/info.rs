@@ -15,8 +15,8 @@ impl Executor {
             ("ringkv_arcs", ranges.len().to_string()),
             ("ringkv_ring_share", format!("{:.6}", ranges.ranges().share())),
         ];
-        facts.unix_micros = self.clock.expiry_now().saturating_mul(1_000);
-        let Stats { stored, lookups, replication, sampler } = &self.stats;
+        facts.unix_micros = self.data.clock.expiry_now().saturating_mul(1_000);
+        let Stats { stored, lookups, replication, sampler, .. } = &self.data.stats;
         facts.keyspace = stored.databases.clone();
         facts.stored_bytes = stored.bytes;
         facts.keyspace_hits = lookups.hits;

@@ -1,19 +1,89 @@
-//! Shell. The keys of a command, and where they lie.
+//! Shell. The keys of a command, where they lie, and whether it may use them now.
 
 use std::sync::Arc;
 
 use node_api::router_protocol::Refusal;
 use planted::Bug;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, MAX_KEY_BYTES, Spread};
+use resp::commands::{CommandSpec, Id, Spread, check_key_length};
 use resp::redis::crossslot;
-use ring::{HashTags, KeyHash, RingRange};
+use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 
-use super::check::check_marked;
-use super::{Admission, Blocked, Executor};
+use super::check::{check_marked, check_point};
+use super::rename_index::Renames;
+use super::transaction::Capture;
+use super::{Admission, Blocked, Executor, Segments};
 use crate::command::connection::Session;
 use crate::command::{self, Failure};
 use crate::store::RecordKey;
+
+/// Everything that can keep a command from a key. It does not borrow the records, so that a script
+/// can check a key while it runs.
+#[derive(Clone, Copy)]
+pub(super) struct Guards<'a> {
+    pub(super) hash: KeyHash,
+    pub(super) segments: &'a Segments,
+    pub(super) captures: &'a [Capture],
+    pub(super) renames: &'a Renames,
+    /// The ranges that are refused on the command's connection, unless it may overtake others.
+    pub(super) marks: Option<&'a RangeSet>,
+}
+
+impl Guards<'_> {
+    /// Whether a command on this key may run, as far as that depends on the key.
+    #[inline]
+    pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
+        self.check_served(key, is_write)?;
+        if self.renames.is_locked(key) { Err(self.locked(key.point())) } else { Ok(()) }
+    }
+
+    /// The same for the steps of a rename, which may use a locked key.
+    #[inline]
+    pub(super) fn check_served(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
+        let point = key.point();
+        let segment = match self.marks {
+            Some(marks) => check_marked(self.segments, marks, point),
+            None => check_point(self.segments, point),
+        };
+        let segment = segment.map_err(Blocked::Refused)?;
+        if self.hash.hash_tags != HashTags::On
+            && self.hash.destination(key.key()).is_some()
+            && !planted::is(Bug::ServeMovingTags)
+        {
+            let alone = RingRange::new(point, point).unwrap_or(segment);
+            return Err(Blocked::Refused(Refusal::Frozen(alone)));
+        }
+        if is_write {
+            check_captures(self.captures, |ranges| ranges.range_of(point)?.intersection(&segment))?;
+        }
+        Ok(())
+    }
+
+    /// The refusal of a key that is being renamed. It covers the key's whole slot, because the
+    /// refused command may have other keys there, on which no later command may overtake it.
+    #[cold]
+    pub(super) fn locked(&self, point: Point) -> Blocked {
+        let (slot, segment) = (point.slot(), check_point(self.segments, point).ok());
+        let range = segment.and_then(|segment| segment.intersection(&slot));
+        Blocked::Refused(Refusal::Frozen(range.unwrap_or(slot)))
+    }
+}
+
+/// Whether a write has to wait, because a handoff that captures it does not keep up. `part` is the
+/// part of a capture's ranges that is to be written.
+pub(super) fn check_captures(
+    captures: &[Capture],
+    part: impl Fn(&RangeSet) -> Option<RingRange>,
+) -> Result<(), Blocked> {
+    for capture in captures {
+        if let Some(range) = part(&capture.ranges)
+            && capture.queue.over_limit()
+        {
+            return Err(Blocked::Captured(range, Arc::clone(&capture.queue)));
+        }
+    }
+    Ok(())
+}
 
 impl Executor {
     /// Where the keys of the command at hand lie.
@@ -21,32 +91,15 @@ impl Executor {
         KeyHash { hash_tags: self.segments.hash_tags, database: self.database }
     }
 
-    /// Whether a command on this key may run, as far as that depends on the key.
-    pub(super) fn check_key(
-        &self,
-        session: &Session,
-        key: &RecordKey,
-        is_write: bool,
-    ) -> Result<(), Blocked> {
-        let point = key.point();
-        let segment =
-            check_marked(&self.segments, session.marks(), point).map_err(Blocked::Refused)?;
-        if self.segments.hash_tags != HashTags::On
-            && self.key_hash().destination(key.key()).is_some()
-            && !planted::is(Bug::ServeMovingTags)
-        {
-            let alone = RingRange::new(point, point).unwrap_or(segment);
-            return Err(Blocked::Refused(Refusal::Frozen(alone)));
-        }
-        if is_write {
-            self.check_captures(|ranges| ranges.range_of(point)?.intersection(&segment))?;
-        }
-        Ok(())
+    /// The guards for a command of this connection.
+    pub(super) fn guards<'a>(&'a self, session: &'a Session) -> Guards<'a> {
+        let Self { segments, captures, renames, .. } = self;
+        Guards { hash: self.key_hash(), segments, captures, renames, marks: Some(session.marks()) }
     }
 
     /// Before that, nobody knows where keys lie, or another copy may act as this server.
     pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
-        if let Some(lease) = self.writer.store().lease()
+        if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived)
             && !planted::is(Bug::ServeWithoutLease)
         {
@@ -68,9 +121,7 @@ pub(super) fn collect_keys(
 ) -> Result<(), Failure> {
     for place in spec.key_places(command) {
         let key = command.arg(place).unwrap_or_default();
-        if key.len() > MAX_KEY_BYTES {
-            spec.check_keys(command)?;
-        }
+        check_key_length(key).map_err(Failure::limit)?;
         keys.push(RecordKey::of(hash, key));
     }
     if matches!(spec.id, Id::Move | Id::Copy)
@@ -84,7 +135,7 @@ pub(super) fn collect_keys(
         && let Some((first, others)) = keys.split_first()
         && !others.iter().all(|key| hash.joins(first.point(), key.point()))
     {
-        return Err(crossslot(hash.hash_tags == HashTags::On).into());
+        return Err(Failure::limit(crossslot(hash.hash_tags == HashTags::On)));
     }
     Ok(())
 }

@@ -6,13 +6,16 @@ use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
 
 use super::check::check_marked;
+use super::keys::check_captures;
 use super::{Blocked, Executor, Verdict};
 use crate::command::connection::Session;
-use crate::command::{Keyspace as _, Piece, PieceKind};
+use crate::command::{Failure, Keyspace as _, Piece, PieceKind};
 use crate::store::{BatchNo, RecordHead, StoreError};
 
 /// How many records one piece looks at, whatever its limit says: a few milliseconds of work.
 pub(super) const MAX_PIECE_RECORDS: usize = 2_048;
+/// From so many bytes of records on, a piece ends too.
+const MAX_PIECE_BYTES: usize = 16 << 20;
 
 /// What came out of a piece.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -55,7 +58,9 @@ impl Executor {
                 return Err(Blocked::Refused(Refusal::Frozen(segment)));
             }
             self.check_backlog()?;
-            self.check_captures(|ranges| ranges.intersection(&segment.into()).iter().next())?;
+            check_captures(&self.captures, |ranges| {
+                ranges.intersection(&segment.into()).iter().next()
+            })?;
         }
         // It ends where the segment ends, and before whatever is refused to this router.
         let marks = session.marks().iter();
@@ -71,7 +76,7 @@ impl Executor {
         Ok(done)
     }
 
-    fn scan_piece(&mut self, range: RingRange, piece: &Piece) -> Result<PieceDone, StoreError> {
+    fn scan_piece(&mut self, range: RingRange, piece: &Piece) -> Result<PieceDone, Failure> {
         let now_ms = self.now_ms();
         let databases = match piece.kind {
             PieceKind::Flush { all_databases: true } => 0..DATABASES,
@@ -80,18 +85,22 @@ impl Executor {
         let mut done = PieceDone::default();
         let mut removals = Vec::new();
         let (mut n_seen, mut n_elsewhere, mut last_half) = (0, 0, None);
-        let mut scan = self.writer.scan_from(range, None);
+        let mut n_bytes = 0;
+        let mut scan = self.data.writer.scan_from(range, None);
         for entry in &mut scan {
             let (key, record) = entry?;
             let half = key.point().0 >> 64;
-            let is_enough = n_seen - n_elsewhere >= piece.limit || n_seen >= MAX_PIECE_RECORDS;
+            let is_enough = n_seen - n_elsewhere >= piece.limit
+                || n_seen >= MAX_PIECE_RECORDS
+                || n_bytes >= MAX_PIECE_BYTES;
             if is_enough && last_half != Some(half) {
                 done.next = Some(Point(half << 64).max(range.start()));
                 break;
             }
             n_seen += 1;
+            n_bytes += key.key().len() + record.len();
             last_half = Some(half);
-            let head = RecordHead::decode(&record)?;
+            let head = RecordHead::decode(&record).map_err(StoreError::from)?;
             if !head.is_live(now_ms) {
                 continue;
             }
@@ -102,7 +111,7 @@ impl Executor {
             match &piece.kind {
                 PieceKind::Count => {}
                 PieceKind::Flush { .. } => removals.push(key),
-                PieceKind::Keys(options) if options.fit(key.key(), head.kind.name()) => {
+                PieceKind::Keys(options) if options.fit(key.key(), head.kind.name())? => {
                     done.keys.push(Bytes::copy_from_slice(key.key()));
                 }
                 PieceKind::Keys(_) => continue,

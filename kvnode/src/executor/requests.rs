@@ -61,6 +61,11 @@ pub(crate) enum ControlRequest {
         /// Answered when that is done.
         removed: oneshot::Sender<()>,
     },
+    /// Tell routers which renames are abandoned.
+    ReportRenames {
+        /// Answered with whether a rename has finished since the last such request.
+        reported: oneshot::Sender<bool>,
+    },
     /// A step with keys on their way to the slots of their hash tags.
     MigrateTags {
         request: TagRequest,

@@ -1,54 +1,57 @@
-//! Shell. Runs scripts on the keys that they declare: all of their writes are applied, or none.
+//! Shell. Runs scripts in a transaction whose writes are staged.
 
 use node_api::router_protocol::Refusal;
 use resp::Command;
-use resp::commands::{CommandSpec, Id, Kind, lookup};
+use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
 use resp::redis::parse_integer;
-use ring::KeyHash;
+use ring::Point;
 use scripting::{Host, Script, Scripts};
 
-use super::{DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};
-use crate::command::{self, Draft, Failure, Keyspace, NOT_AN_INTEGER, Reply};
+use super::keys::Guards;
+use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};
+use crate::command::{self, Failure, Keyspace as _, NOT_AN_INTEGER, Reply};
 use crate::store::RecordKey;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
-pub(super) const TOO_LARGE: &str =
-    "ERR too much is written at once for three copies; not applied: split it";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
-const UNDECLARED: &str = "ERR a script uses the keys that it names among KEYS, and no others";
+const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
+const OTHER_SLOT: &str = "ERR a script may use its KEYS and other keys with the hash tag of its \
+    first key; give its keys one hash tag, such as {user7}:name and {user7}:mail";
 
 /// Runs scripts; the interpreter is made for the first one.
 #[derive(Debug, Default)]
 pub(super) struct ScriptRunner(Option<Scripts>);
 
 /// One run of a script.
-#[derive(Debug)]
-struct Run {
-    draft: Draft,
-    hash: KeyHash,
+struct Run<'a, 'data> {
+    space: &'a mut Transaction<'data>,
+    guards: Guards<'a>,
+    /// The script's first key, which decides the slot of all others.
+    first_key: Option<&'a RecordKey>,
     limits: ExecutorLimits,
     reads_only: bool,
-    is_disk_full: bool,
+    /// Why the script was aborted, if the reason is not the interpreter's.
+    aborted: Option<Blocked>,
 }
 
 impl ScriptRunner {
     fn scripts(&mut self) -> Result<&mut Scripts, String> {
-        if self.0.is_none() {
-            self.0 = Some(Scripts::new()?);
+        match &mut self.0 {
+            Some(scripts) => Ok(scripts),
+            none => Ok(none.insert(Scripts::new()?)),
         }
-        self.0.as_mut().ok_or_else(|| "ERR there is no interpreter".to_owned())
     }
 
-    /// Runs an EVAL.
+    /// Runs an EVAL. After any error but [`Failure::Refused`], staged writes must be dropped.
     pub(super) fn run(
         &mut self,
         command: &Command,
         spec: &CommandSpec,
-        hash: KeyHash,
         keys: &[RecordKey],
         space: &mut Transaction<'_>,
+        guards: Guards<'_>,
         limits: ExecutorLimits,
-    ) -> Result<Reply, Failure> {
+    ) -> Result<Reply, Blocked> {
         if matches!(spec.id, Id::EvalSha | Id::EvalShaRo) {
             return Err(NO_SCRIPT.into());
         }
@@ -59,76 +62,114 @@ impl ScriptRunner {
             return Err("ERR Number of keys can't be greater than number of args".into());
         }
         let text = command.arg_bytes(1).unwrap_or_default();
+        let declares_read_only = scripting::is_read_only(&text);
+        if spec.kind == Kind::Read && text.starts_with(b"#!") && !declares_read_only {
+            return Err("ERR Can not execute a script with write flag using *_ro command.".into());
+        }
         let script = Script {
             text: &text,
             keys: words.by_ref().take(n_keys).collect(),
             arguments: words.collect(),
         };
-        let draft = Draft::read(keys, space)?;
-        let reads_only = spec.kind == Kind::Read || scripting::is_read_only(&text);
-        let is_disk_full = space.is_disk_full();
-        let mut run = Run { draft, hash, limits, reads_only, is_disk_full };
-        let reply = self.scripts()?.run(&script, limits.max_reply_bytes, &mut run)?;
-        run.draft.apply(space);
-        Ok(match reply {
+        let mut run = Run {
+            space,
+            guards,
+            first_key: keys.first(),
+            // The reply to a call becomes a value of the script.
+            limits: ExecutorLimits { max_reply_bytes: scripting::MAX_MEMORY_BYTES, ..limits },
+            reads_only: spec.kind == Kind::Read || declares_read_only,
+            aborted: None,
+        };
+        let scripts = self.scripts().map_err(Failure::limit)?;
+        match scripts.run(&script, limits.max_reply_bytes, &mut run) {
             // Else a router would take it for one of ours, and send the script again.
-            Reply::Error(text) if Refusal::is_one(&text) => {
-                Reply::Error(format!("ERR {text}").into())
+            Ok(Reply::Error(text)) if Refusal::is_one(&text) => {
+                Ok(Reply::Error(format!("ERR {text}").into()))
             }
-            reply => reply,
-        })
+            Ok(reply) => Ok(reply),
+            Err(text) => Err(run.aborted.unwrap_or_else(|| Failure::limit(text).into())),
+        }
     }
 }
 
-impl Host for Run {
+impl Host for Run<'_, '_> {
     fn call(&mut self, command: Command) -> Result<Reply, String> {
-        let outcome = self.try_call(&command);
-        Ok(outcome.unwrap_or_else(|failure| Reply::Error(failure.into_text())))
+        match self.try_call(&command) {
+            Ok(reply) => Ok(reply),
+            Err(Blocked::Failed(Failure::Refused(text))) => Ok(Reply::Error(text)),
+            Err(blocked) => {
+                // The caller reports the reason, and may have the script sent again.
+                self.aborted = Some(blocked);
+                Err(String::new())
+            }
+        }
     }
 }
 
-impl Run {
-    fn try_call(&mut self, command: &Command) -> Result<Reply, Failure> {
-        let spec = lookup(command.name()).ok_or(UNKNOWN)?;
+impl Run<'_, '_> {
+    fn try_call(&mut self, command: &Command) -> Result<Reply, Blocked> {
+        let spec = lookup(command.name()).ok_or_else(|| unknown(command))?;
         if !spec.takes(command.len()) {
             return Err("ERR Wrong number of args calling Redis command from script".into());
         }
         match spec.id {
-            Id::Time => return Ok(time(self.draft.now_ms())),
+            Id::Time => return Ok(time(self.space.now_ms())),
             Id::Ping if command.len() == 1 => return Ok(Reply::Simple("PONG")),
             Id::Ping | Id::Echo => return Ok(Reply::value(command.arg_bytes(1))),
-            _ => {}
+            _ => check_allowed(spec)?,
         }
-        let is_of_versions = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
-        let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write);
-        if !is_keyed || spec.is_script() || is_of_versions || spec.id == Id::Watch {
-            return Err("ERR This Redis command is not allowed from script".into());
-        }
-        if self.reads_only && spec.kind == Kind::Write {
+        let is_write = spec.kind == Kind::Write;
+        if self.reads_only && is_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if self.is_disk_full && spec.kind == Kind::Write && command::grows(spec.id) {
-            return Err(DISK_FULL.into());
+        if is_write && command::grows(spec.id) && self.space.is_disk_full() {
+            return Err(Failure::limit(DISK_FULL).into());
         }
-        if self
-            .limits
-            .max_atomic_bytes
-            .is_some_and(|max| spec.kind == Kind::Write && self.draft.n_bytes() > max)
-        {
-            return Err(TOO_LARGE.into());
+        let keys = self.keys_of(command, spec)?;
+        for key in &keys {
+            self.check_slot(key.point())?;
+            self.guards.check(key, is_write)?;
         }
-        let mut keys = Vec::new();
-        // Most name one key, whose point is known.
-        let name = command.arg(1).filter(|_| spec.has_one_key());
-        if let Some(key) = name.and_then(|name| self.draft.declared(name)) {
-            keys.push(key.clone());
-        } else {
-            collect_keys(command, spec, self.hash, &mut keys)?;
-            if !keys.iter().all(|key| self.draft.has(key)) {
-                return Err(UNDECLARED.into());
-            }
+        self.space.counts_hits = !is_write;
+        let reply = run_one(command, spec, &keys, self.space, self.limits);
+        self.space.check_limits()?;
+        Ok(reply?)
+    }
+
+    fn keys_of(&self, command: &Command, spec: &CommandSpec) -> Result<Vec<RecordKey>, Failure> {
+        // Most calls name the first key, which need not be hashed again.
+        let is_named = |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
+        let mut keys = Vec::from_iter(self.first_key.filter(is_named).cloned());
+        if keys.is_empty() {
+            collect_keys(command, spec, self.guards.hash, &mut keys)?;
         }
-        run_one(command, spec, &keys, &mut self.draft, self.limits)
+        Ok(keys)
+    }
+
+    fn check_slot(&self, point: Point) -> Result<(), Failure> {
+        let is_near = |first: &RecordKey| self.guards.hash.joins(first.point(), point);
+        if self.first_key.is_some_and(is_near) { Ok(()) } else { Err(Failure::limit(OTHER_SLOT)) }
+    }
+}
+
+/// A command that Redis has would have succeeded there, so its absence aborts the script.
+fn unknown(command: &Command) -> Failure {
+    match missing_feature(command.name()) {
+        Some(feature) => Failure::limit(format!("{UNKNOWN}: ringkv does not support {feature}")),
+        None => UNKNOWN.into(),
+    }
+}
+
+/// Scripts run commands on keys only. What Redis refuses too is an error that a script may catch.
+fn check_allowed(spec: &CommandSpec) -> Result<(), Failure> {
+    let is_refused_by_redis = spec.is_script()
+        || spec.kind == Kind::Connection && spec.id != Id::Select
+        || matches!(spec.id, Id::Watch | Id::Script | Id::Config | Id::Acl | Id::Module);
+    let is_of_versions = matches!(spec.id, Id::RingkvGet | Id::RingkvPut | Id::RingkvRemove);
+    match spec.kind {
+        _ if is_refused_by_redis => Err(NOT_ALLOWED.into()),
+        Kind::Read | Kind::Write if !is_of_versions => Ok(()),
+        _ => Err(Failure::limit(NOT_ALLOWED)),
     }
 }
 

@@ -4,6 +4,7 @@ use bytes::Bytes;
 use handoff::{Epoch, Server};
 use node_api::router_protocol::{Lookups, Replication, Stored};
 use node_api::{Claim, Given, NodeView};
+use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{HashTags, Point, RangeMap, RingRange};
 
@@ -64,6 +65,7 @@ impl Segments {
             stored: stats.stored.clone(),
             lookups: stats.lookups,
             replication: stats.replication,
+            abandoned_renames: stats.abandoned_renames.clone(),
             server: server.clone(),
             view,
             ring_epoch: self.ring_epoch,
@@ -73,13 +75,14 @@ impl Segments {
     }
 }
 
-/// The figures behind INFO and WAIT.
+/// What routers are told beside the ranges, such as the figures behind INFO and WAIT.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(super) stored: Stored,
     pub(super) lookups: Lookups,
     pub(super) replication: Replication,
     pub(super) sampler: Sampler,
+    pub(super) abandoned_renames: Vec<Rename>,
 }
 
 /// What the node claims, as its routers see it.

@@ -39,7 +39,7 @@ impl Executor {
         let rest = self.segments.ranges.ranges().intersection(&rest.into_iter().collect());
         let (mut answer, mut n_seen, mut n_bytes) = (TagAnswer::default(), 0, 0);
         for range in rest.iter() {
-            for entry in self.writer.scan_from(range, None) {
+            for entry in self.data.writer.scan_from(range, None) {
                 let (key, content) = entry?;
                 if n_seen >= MAX_PIECE_RECORDS || n_bytes >= ENOUGH_BYTES {
                     answer.next = Some(key.point());
@@ -63,7 +63,7 @@ impl Executor {
     }
 
     fn put_tagged(&mut self, records: Vec<TaggedRecord>) -> Result<(TagAnswer, BatchNo), Failure> {
-        if self.writer.store().is_disk_full() {
+        if self.data.writer.store().is_disk_full() {
             return Err(DISK_FULL.into());
         }
         let mut found = Vec::with_capacity(records.len());
@@ -94,7 +94,7 @@ impl Executor {
             let key = RecordKey::of(hash, &record.key);
             let mut transaction = self.transaction(now_ms);
             // One that has expired is removed by the look at it.
-            if key.point() != record.point && transaction.get(&key)?.is_some() {
+            if key.point() != record.point && transaction.load(&key)?.is_some() {
                 transaction.remove(&key);
             }
             last = last.max(transaction.depends_on());

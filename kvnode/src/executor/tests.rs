@@ -6,10 +6,12 @@ mod exec;
 mod expiry;
 mod handoff;
 mod range;
+mod rename;
 mod script;
 mod tag_migration;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Server};
 use node_api::Claim;
@@ -23,14 +25,14 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::command::show;
-use crate::store::{Durability, FaultyEngine, Record, Store, StoreConfig, TestClock};
+use crate::store::{Durability, FaultyEngine, Lease, Record, Store, StoreConfig, TestClock};
 
 const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {
     max_value_bytes: 1 << 20,
     max_reply_bytes: 1 << 20,
     max_pending_bytes: 1 << 20,
-    max_atomic_bytes: None,
+    max_atomic_bytes: 1 << 24,
     max_transaction_time: MAX_TRANSACTION_TIME,
 };
 
@@ -163,7 +165,7 @@ pub(crate) fn command(line: &str) -> Command {
 
 fn answer_of(verdict: Verdict) -> (Reply, BatchNo) {
     match verdict {
-        Verdict::Answer(reply, batch) => (reply, batch),
+        Verdict::Answer(reply, batch) | Verdict::AnswerWhenDurable(reply, batch) => (reply, batch),
         other => panic!("not an answer: {other:?}"),
     }
 }

@@ -1,7 +1,12 @@
 //! Shell. The keyspace that one command sees: the writer's records, with versions from the clock
 //! and a copy of every write for the handoffs that want it.
+//!
+//! A plain command checks everything before its first write, so it writes directly. A script or a
+//! MULTI block can hit a limit halfway, so its writes are staged until it commits.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use handoff::{HandoffId, Version};
@@ -10,9 +15,17 @@ use planted::Bug;
 use ring::RangeSet;
 
 use super::doubt::InDoubt;
+use super::missing_keys::MissingKeys;
+use super::segments::Stats;
+use super::time_limit::TimeLimit;
 use super::{CaptureQueue, Captured};
-use crate::command::{Entry, Keyspace, Value};
+use crate::command::{Entry, Failure, Keyspace, Value};
 use crate::store::{BatchNo, HybridClock, Op, Patience, Record, RecordKey, StoreError, Writer};
+
+/// The time limit is checked whenever about this much has been loaded.
+const BYTES_PER_TIME_CHECK: usize = 64 << 10;
+/// What a lookup counts for that, beside its value.
+const LOOKUP_BYTES: usize = 256;
 
 /// An open capture.
 #[derive(Debug)]
@@ -22,41 +35,86 @@ pub(super) struct Capture {
     pub(super) queue: Arc<CaptureQueue>,
 }
 
+/// The records of a server, and what has to learn of their changes.
+pub(super) struct Data {
+    pub(super) writer: Writer,
+    pub(super) clock: HybridClock,
+    pub(super) in_doubt: InDoubt,
+    pub(super) missing: MissingKeys,
+    pub(super) stats: Stats,
+}
+
 /// One command's reads and writes.
 pub(super) struct Transaction<'a> {
-    writer: &'a mut Writer,
-    clock: &'a HybridClock,
+    data: &'a mut Data,
     captures: &'a [Capture],
-    in_doubt: &'a mut InDoubt,
-    lookups: &'a mut Lookups,
     /// Whether lookups count as keyspace hits and misses; as in Redis, those of writes do not.
     pub(super) counts_hits: bool,
     now_ms: u64,
     depends_on: BatchNo,
     /// Whether the command gives a time to live, which counts from now.
     gives_life: bool,
+    time: TimeLimit,
+    n_unchecked_bytes: usize,
+    staged: Option<Staged>,
+}
+
+/// Writes that nobody else sees yet: the last one of each key.
+struct Staged {
+    writes: BTreeMap<RecordKey, (Version, Op)>,
+    n_bytes: usize,
+    max_bytes: usize,
 }
 
 impl<'a> Transaction<'a> {
-    pub(super) fn new(
-        writer: &'a mut Writer,
-        clock: &'a HybridClock,
+    /// A transaction that writes directly, and may use `max_time` of the processor.
+    pub(super) const fn new(
+        data: &'a mut Data,
         captures: &'a [Capture],
-        in_doubt: &'a mut InDoubt,
-        lookups: &'a mut Lookups,
         now_ms: u64,
+        max_time: Duration,
     ) -> Self {
-        let (counts_hits, depends_on, gives_life) = (false, 0, false);
         Self {
-            writer,
-            clock,
+            data,
             captures,
-            in_doubt,
-            lookups,
-            counts_hits,
+            counts_hits: false,
             now_ms,
-            depends_on,
-            gives_life,
+            depends_on: 0,
+            gives_life: false,
+            time: TimeLimit::new(max_time),
+            n_unchecked_bytes: 0,
+            staged: None,
+        }
+    }
+
+    /// Stages all further writes, up to `max_bytes`. They are lost without [`Self::commit`].
+    pub(super) fn stage(&mut self, max_bytes: usize) {
+        self.time.start();
+        if !planted::is(Bug::LimitKeepsWrites) {
+            self.staged = Some(Staged { writes: BTreeMap::new(), n_bytes: 0, max_bytes });
+        }
+    }
+
+    /// Fails if the transaction has staged too much, or has run for too long.
+    pub(super) fn check_limits(&mut self) -> Result<(), Failure> {
+        if let Some(Staged { n_bytes, max_bytes, .. }) = self.staged
+            && n_bytes > max_bytes
+        {
+            return Err(Failure::limit(format!(
+                "ERR a script or transaction may write at most {max_bytes} bytes; split it"
+            )));
+        }
+        self.time.check()
+    }
+
+    /// Applies the staged writes, all in the open batch.
+    pub(super) fn commit(&mut self) {
+        let staged = self.staged.take().map(|staged| staged.writes).unwrap_or_default();
+        let mut writes: Vec<_> = staged.into_values().collect();
+        // Handoffs expect captured writes in the order of their versions.
+        writes.sort_unstable_by_key(|(version, _)| *version);
+        for (version, op) in writes {
+            self.apply(version, op);
         }
     }
 
@@ -67,21 +125,37 @@ impl<'a> Transaction<'a> {
 
     /// Whether writes that grow the data are refused.
     pub(super) fn is_disk_full(&self) -> bool {
-        self.writer.store().is_disk_full()
+        self.data.writer.store().is_disk_full()
     }
 
-    /// What is not committed yet, of this command and of others.
-    pub(super) fn pending_bytes(&mut self) -> usize {
-        self.writer.pending_bytes()
+    /// The live record of a key, whatever it costs to load.
+    ///
+    /// Removes an expired record: whoever is told that it has expired shall not see it again, as
+    /// the clock may fall, and that of the range's next owner may be behind.
+    pub(super) fn load(&mut self, key: &RecordKey) -> Result<Option<Entry>, StoreError> {
+        let Some(Record { version, expiry_ms, kind, value: Some(value) }) = self.record(key)?
+        else {
+            return Ok(None);
+        };
+        if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms) {
+            self.data.stats.lookups.expired += 1;
+            self.remove(key);
+            return Ok(None);
+        }
+        Ok(Some(Entry { kind, value, expiry_ms, version }))
     }
 
-    /// Of the live record.
-    fn version_of(&mut self, key: &RecordKey) -> Option<Version> {
-        let (record, _) = self.writer.get(key).ok()?;
-        record.filter(|record| record.value.is_some()).map(|record| record.version)
+    /// The newest record, which may be expired or a tombstone.
+    fn record(&mut self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+        if let Some((_, op)) = self.staged.as_ref().and_then(|staged| staged.writes.get(key)) {
+            return Ok(op.record().cloned().map(Record::decode).transpose()?);
+        }
+        let (record, batch) = self.data.writer.get(key)?;
+        self.depends_on = self.depends_on.max(batch);
+        Ok(record)
     }
 
-    /// Makes a record under a new version and writes it, also for the handoffs that want it.
+    /// Makes a record under a new version and writes it.
     fn write(
         &mut self,
         key: &RecordKey,
@@ -89,47 +163,63 @@ impl<'a> Transaction<'a> {
         expiry_ms: Option<u64>,
         op: impl FnOnce(RecordKey, Bytes) -> Op,
     ) -> Version {
-        let version = self.clock.next_version();
+        let version = self.data.clock.next_version();
         let kind = value.as_ref().map(|value| value.kind).unwrap_or_default();
         let value = value.map(|value| value.bytes);
         let record = Record { version, expiry_ms, kind, value }.encode();
-        if planted::is(Bug::WritesApart) {
-            self.writer.seal(Patience::None);
+        self.stage_or_apply(version, op(key.clone(), record));
+        if let Some(expiry_ms) = expiry_ms.filter(|_| self.gives_life) {
+            self.data.in_doubt.note(key, expiry_ms, &self.data.clock);
         }
-        let batch = self.writer.open_batch();
+        version
+    }
+
+    fn stage_or_apply(&mut self, version: Version, mut op: Op) {
+        let Some(staged) = &mut self.staged else { return self.apply(version, op) };
+        if let Some((_, earlier)) = staged.writes.get(op.key()) {
+            staged.n_bytes -= earlier.n_bytes();
+            op = earlier.followed_by(op);
+        }
+        staged.n_bytes += op.n_bytes();
+        staged.writes.insert(op.key().clone(), (version, op));
+    }
+
+    /// Hands a change to the writer, and to the handoffs that want it.
+    fn apply(&mut self, version: Version, op: Op) {
+        let writer = &mut self.data.writer;
+        if planted::is(Bug::WritesApart) {
+            writer.seal(Patience::None);
+        }
+        let (batch, key) = (writer.open_batch(), op.key());
         for capture in self.captures.iter().filter(|capture| capture.ranges.contains(key.point())) {
-            if !planted::is(Bug::DropWritesDuringCopy) {
+            if let Some(record) = op.record().filter(|_| !planted::is(Bug::DropWritesDuringCopy)) {
                 let (key, record) = (key.clone(), record.clone());
                 capture.queue.push(Captured { batch, version, key, record });
             }
         }
-        self.writer.write(op(key.clone(), record));
+        writer.write(op);
         self.depends_on = batch;
-        if let Some(expiry_ms) = expiry_ms.filter(|_| self.gives_life) {
-            self.in_doubt.note(key, expiry_ms, self.clock);
-        }
-        version
     }
 }
 
 impl Keyspace for Transaction<'_> {
-    /// Removes an expired record: whoever is told that it has expired shall not see it again, as
-    /// the clock may fall, and that of the range's next owner may be behind.
-    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, StoreError> {
-        let (record, batch) = self.writer.get(key)?;
-        self.depends_on = self.depends_on.max(batch);
-        let Some(Record { version, expiry_ms, kind, value: Some(value) }) = record else {
-            self.lookups.misses += u64::from(self.counts_hits);
-            return Ok(None);
-        };
-        if expiry_ms.is_some_and(|expiry_ms| expiry_ms <= self.now_ms) {
-            self.lookups.misses += u64::from(self.counts_hits);
-            self.lookups.expired += 1;
-            self.remove(key);
-            return Ok(None);
+    fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure> {
+        let entry = self.load(key)?;
+        let Lookups { hits, misses, .. } = &mut self.data.stats.lookups;
+        *(if entry.is_some() { hits } else { misses }) += u64::from(self.counts_hits);
+        self.n_unchecked_bytes += LOOKUP_BYTES + entry.as_ref().map_or(0, |it| it.value.len());
+        if self.n_unchecked_bytes >= BYTES_PER_TIME_CHECK {
+            self.n_unchecked_bytes = 0;
+            self.time.check()?;
         }
-        self.lookups.hits += u64::from(self.counts_hits);
-        Ok(Some(Entry { kind, value, expiry_ms, version }))
+        Ok(entry)
+    }
+
+    fn watch(&mut self, key: &RecordKey) -> Result<i64, Failure> {
+        Ok(match self.get(key)? {
+            Some(entry) => i64::try_from(entry.version).unwrap_or(i64::MAX),
+            None => self.data.missing.token(key.point()),
+        })
     }
 
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version {
@@ -137,20 +227,24 @@ impl Keyspace for Transaction<'_> {
     }
 
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>) {
-        debug_assert_eq!(self.version_of(key), Some(entry.version), "its value would be lost");
+        debug_assert_eq!(
+            self.record(key).ok().flatten().map(|record| record.version),
+            Some(entry.version),
+            "its value would be lost"
+        );
         let value = Some(Value { kind: entry.kind, bytes: entry.value.clone() });
         let former_ms = entry.expiry_ms;
         self.write(key, value, expiry_ms, |key, record| Op::PutHead(key, record, former_ms));
     }
 
     fn remove(&mut self, key: &RecordKey) {
-        debug_assert!(self.version_of(key).is_some(), "nothing is there to remove");
+        self.data.missing.removed(key.point());
         let is_captured = self.captures.iter().any(|capture| capture.ranges.contains(key.point()));
         if is_captured && !planted::is(Bug::DelNotTransferred) {
             self.write(key, None, None, Op::Put);
         } else {
-            self.depends_on = self.writer.open_batch();
-            self.writer.write(Op::Remove(key.clone()));
+            // Only captured writes need a version.
+            self.stage_or_apply(0, Op::Remove(key.clone()));
         }
     }
 

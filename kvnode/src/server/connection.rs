@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use node_api::router_protocol::{BYE, LEAVING, exec};
+use planted::Bug;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shell::budget::{Excess, Kept, Share};
 use shell::net::{Stream, close};
@@ -48,7 +49,10 @@ pub(super) struct Connection {
     ahead: ReadAhead,
     output: Output,
     memory: Share,
+    /// The batches whose replies may go out.
     released: watch::Receiver<BatchNo>,
+    /// While this batch is not on disk, `released` follows the durable batches instead.
+    syncing: Option<BatchNo>,
     view: watch::Receiver<PublishedView>,
     /// Looked at before each command; see [`DataThread::wait`].
     changed: watch::Receiver<()>,
@@ -79,6 +83,7 @@ impl Connection {
         Self {
             decoder: CommandDecoder::new(limits(&thread, &session)),
             released: thread.released.clone(),
+            syncing: None,
             input: BytesMut::new(),
             ahead: ReadAhead::default(),
             output: Output::default(),
@@ -126,7 +131,7 @@ impl Connection {
                 continue;
             }
             let is_gated = self.output.is_gated();
-            let released = *self.released.borrow_and_update();
+            let released = self.released();
             let has_ready = !self.output.ready(released).is_empty();
             let wants_input = self.wants_input(has_ready);
             let read_by = match self.look_after_memory(has_ready).await {
@@ -145,7 +150,10 @@ impl Connection {
                 }
                 n_read = exchange(&mut self.stream, input, wants_input, &mut self.output, released),
                     if wants_input || has_ready => {
-                    n_read?.into_iter().for_each(|n_bytes| self.has_read(n_bytes));
+                    match n_read {
+                        Ok(n_read) => n_read.into_iter().for_each(|n_bytes| self.has_read(n_bytes)),
+                        Err(error) => self.survive(error)?,
+                    }
                 }
                 () = wait_held(&self.thread, self.held.as_ref(), &mut self.changed),
                     if self.held.is_some() => self.retry_held().await,
@@ -240,11 +248,21 @@ impl Connection {
         self.session.arrived.set(None);
     }
 
+    /// The newest batch whose replies may go out.
+    fn released(&mut self) -> BatchNo {
+        let released = *self.released.borrow_and_update();
+        if self.syncing.take_if(|batch| *batch <= released).is_none() {
+            return released;
+        }
+        self.released = self.thread.released.clone();
+        *self.released.borrow_and_update()
+    }
+
     /// Writes what may go out, as far as the client takes it.
     async fn write_ready(&mut self) -> io::Result<()> {
-        let released = *self.released.borrow_and_update();
+        let released = self.released();
         let Self { stream, output, .. } = self;
-        poll_fn(|cx| {
+        let written = poll_fn(|cx| {
             while !output.ready(released).is_empty() {
                 match write(stream, output, released, cx) {
                     Poll::Ready(written) => written?,
@@ -252,8 +270,20 @@ impl Connection {
                 }
             }
             Poll::Ready(Ok(()))
-        })
-        .await
+        });
+        written.await.or_else(|error| self.survive(error))
+    }
+
+    /// Drops the replies that a broken connection cannot deliver, so that the commands which have
+    /// arrived still run. Those of a router do not: it has told its clients of the failure, and a
+    /// late write could overwrite what they send next.
+    #[cold]
+    fn survive(&mut self, error: io::Error) -> io::Result<()> {
+        if self.session.is_router || planted::is(Bug::CloseDropsCommands) {
+            return Err(error);
+        }
+        self.output = Output::default();
+        Ok(())
     }
 
     /// Runs the commands that have arrived whole, as far as replies find room.
@@ -324,6 +354,11 @@ impl Connection {
     async fn settle(&mut self, verdict: Verdict, command: Command, deadline: Option<Instant>) {
         match verdict {
             Verdict::Answer(reply, batch) => self.answer(&reply, batch),
+            Verdict::AnswerWhenDurable(reply, batch) => {
+                self.answer_when_durable(&reply, batch);
+                // The command may have unlocked a key that others wait for.
+                self.thread.changed.send_replace(());
+            }
             Verdict::Close(reply) => {
                 self.answer(&reply, 0);
                 self.is_closing = true;
@@ -355,6 +390,14 @@ impl Connection {
         let protocol = self.session.protocol();
         let released = self.thread.executor.borrow().released();
         self.output.push(batch, released, |out| reply.encode(out, protocol));
+    }
+
+    fn answer_when_durable(&mut self, reply: &Reply, batch: BatchNo) {
+        let durable = self.thread.executor.borrow_mut().request_sync();
+        let Some(durable) = durable else { return self.answer(reply, batch) };
+        let (protocol, synced) = (self.session.protocol(), *durable.borrow());
+        self.output.push(batch, synced, |out| reply.encode(out, protocol));
+        (self.released, self.syncing) = (durable, Some(batch));
     }
 
     /// Tries the held command once more; past its deadline it fails.
@@ -416,7 +459,8 @@ async fn exchange(
         if !wants_input {
             return Poll::Pending;
         }
-        pin!(stream.read_buf(input)).poll(cx).map_ok(Some)
+        // A reset ends the input like a close: what has arrived is still executed.
+        pin!(stream.read_buf(input)).poll(cx).map(|read| Ok(Some(read.unwrap_or(0))))
     })
     .await
 }

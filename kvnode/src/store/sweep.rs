@@ -6,8 +6,10 @@
 //! they become the majority; the reader drops them.
 
 use std::ops::Bound;
+use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use tokio::time::Instant;
 
 use super::engine::{Change, Table};
 use super::record::RecordHead;
@@ -16,6 +18,10 @@ use super::{RecordKey, Store, StoreError};
 /// The longest key that the engine takes.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
+/// Entries that one commit prunes, and the time after which it takes no more: other writers wait,
+/// and checking an entry loads its record, which may be large.
+const MAX_PRUNED_ENTRIES: usize = 256;
+const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
 /// Fewer stale entries are not worth a pass over the index.
 const MIN_STALE_ENTRIES: u64 = 10_000;
 
@@ -33,6 +39,27 @@ pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> 
     let (expiry, head) = key.split_first_chunk::<EXPIRY_BYTES>()?;
     let record_key = RecordKey::from_raw([head, rest].concat().into())?;
     Some((u64::from_be_bytes(*expiry), record_key))
+}
+
+impl Store {
+    /// The keys of the index entries from this expiry on. Their records may be gone.
+    pub(crate) fn indexed_from(
+        &self,
+        expiry_ms: u64,
+    ) -> impl Iterator<Item = Result<RecordKey, StoreError>> + use<> {
+        let start = expiry_ms.to_be_bytes();
+        let entries = self.engine.scan(Table::Expiry, Bound::Included(&start), Bound::Unbounded);
+        let key_of = |(key, rest): (Bytes, Bytes)| decode_entry(&key, &rest).map(|(_, key)| key);
+        entries.filter_map(move |entry| entry.map(key_of).transpose())
+    }
+
+    /// Drops the stale ones among these entries, for an expiry that never comes due.
+    pub(crate) fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
+        let after = Some(Bytes::copy_from_slice(&expiry_ms.to_be_bytes()));
+        let mut sweeper = Sweeper { store: self.clone(), after };
+        while sweeper.prune(MAX_PRUNED_ENTRIES)? {}
+        Ok(())
+    }
 }
 
 /// What a look at the index found.
@@ -96,14 +123,19 @@ impl Sweeper {
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.store.engine.scan(Table::Expiry, from, Bound::Unbounded);
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
-        let last = entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
+        let mut last =
+            entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
         // No commit may come in between: it could give a key the same expiry again.
         self.store.change(|_| {
-            let mut stale = Vec::new();
+            let (mut stale, began) = (Vec::new(), Instant::now());
             for (entry_key, rest) in entries {
                 match decode_entry(&entry_key, &rest) {
                     Some((expiry_ms, key)) if self.is_current(expiry_ms, &key)? => {}
-                    _ => stale.push(Change::Remove(Table::Expiry, entry_key)),
+                    _ => stale.push(Change::Remove(Table::Expiry, entry_key.clone())),
+                }
+                if began.elapsed() > MAX_PRUNE_TIME {
+                    last = Some(entry_key);
+                    break;
                 }
             }
             Ok(stale)

@@ -12,9 +12,6 @@ use super::commit_queue::Sealed;
 use super::record::key_range;
 use super::{BatchNo, Op, Patience, Record, RecordKey, Store, StoreError, decode};
 
-/// What a write costs in memory beside its bytes, about.
-const ENTRY_OVERHEAD_BYTES: usize = 200;
-
 /// Takes writes into the open batch. There is one, on the data thread.
 ///
 /// A batch that is neither sealed nor empty when the writer is dropped is lost.
@@ -59,13 +56,13 @@ impl Writer {
 
     /// Makes a change in the open batch.
     pub(crate) fn write(&mut self, op: Op) {
-        self.n_pending_bytes += n_bytes(&op);
+        self.n_pending_bytes += op.n_bytes();
         let next =
             Pending { batch: self.open, index: self.ops.len(), record: op.record().cloned() };
         let earlier = self.overlay.get_mut(op.key()).filter(|earlier| earlier.batch == self.open);
         let earlier = earlier.and_then(|earlier| Some((self.ops.get_mut(earlier.index)?, earlier)));
         if let Some((earlier_op, earlier)) = earlier {
-            self.n_pending_bytes -= n_bytes(earlier_op);
+            self.n_pending_bytes -= earlier_op.n_bytes();
             *earlier_op = earlier_op.followed_by(op);
             earlier.record = next.record;
         } else {
@@ -103,7 +100,7 @@ impl Writer {
         if self.ops.is_empty() {
             return None;
         }
-        let n_bytes = self.ops.iter().map(n_bytes).sum();
+        let n_bytes = self.ops.iter().map(Op::n_bytes).sum();
         let ops = Arc::new(std::mem::take(&mut self.ops));
         let no = self.open;
         let batch = Sealed { no, ops, n_bytes };
@@ -140,10 +137,6 @@ impl Writer {
             }
         }
     }
-}
-
-fn n_bytes(op: &Op) -> usize {
-    ENTRY_OVERHEAD_BYTES + op.key().as_bytes().len() + op.record().map_or(0, Bytes::len)
 }
 
 type CommittedScan = Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>;

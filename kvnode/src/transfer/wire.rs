@@ -15,8 +15,8 @@ use crate::store::RecordKey;
 /// The version of all frames.
 pub(crate) const WIRE_VERSION: u8 = 1;
 /// The longest frame that a source may send once it has greeted. A chunk holds one record at
-/// least, however long.
-pub(crate) const MAX_FRAME_BYTES: usize = 528 << 20;
+/// least, however long, and a message between replicas one whole commit.
+pub(crate) const MAX_FRAME_BYTES: usize = 640 << 20;
 /// The longest greeting, and the longest frame of a target: whoever is not known, and whoever has
 /// little to say, gets no more memory than this.
 pub(crate) const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;

@@ -150,3 +150,36 @@ fn keys_that_were_never_sent_get_the_error() {
     let note = "(UNLINK was applied to 1 of its 2 keys; this is of the others)";
     assert_eq!(case.finish(), Value::Error(format!("TRYAGAIN later {note}").into()));
 }
+
+fn of_two_sets() -> Gather {
+    let set = |key| (resp::commands::lookup(b"SET").unwrap(), Command::new(&["SET", key, "v"]));
+    Gather::of_transaction(&[set("a"), set("b")], KeyHash::default())
+}
+
+/// Sends each key as a part of its own, and gives it these replies.
+fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
+    for (key, reply) in gather.take_unsent().into_iter().zip(replies) {
+        let part = gather.sent(vec![key]);
+        gather.answer(part, &reply);
+    }
+    let mut session = Session::new(1, String::new(), String::new(), 0);
+    let Value::Error(text) = gather.finish(&mut session) else { panic!("no error") };
+    String::from_utf8_lossy(&text).into_owned()
+}
+
+#[test]
+fn a_transaction_is_called_aborted_only_if_no_server_has_applied_its_part() {
+    let aborted = || Bytes::from("-EXECABORT Transaction discarded because of: why\r\n");
+    assert!(error_after(of_two_sets(), [aborted(), aborted()]).starts_with("EXECABORT "));
+    let partial = error_after(of_two_sets(), ["*1\r\n+OK\r\n".into(), aborted()]);
+    assert!(partial.starts_with("ERR one server's part was discarded because"), "{partial}");
+}
+
+#[test]
+fn the_replies_of_all_servers_are_bounded_together() {
+    let spec = resp::commands::lookup(b"MGET").unwrap();
+    let mut gather = Gather::new(spec, Command::new(&["MGET", "a", "b"]), KeyHash::default());
+    let reply = Bytes::from("*1\r\n$1\r\nv\r\n");
+    gather.n_reply_bytes = MAX_MERGED_BYTES - reply.len();
+    assert!(error_after(gather, [reply.clone(), reply]).starts_with("ERR reply is over the limit"));
+}

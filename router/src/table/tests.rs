@@ -36,6 +36,7 @@ fn view(index: usize, claims: &[Claimed]) -> (String, NodeView) {
     (
         name,
         NodeView {
+            abandoned_renames: Vec::new(),
             server,
             view: 1,
             ring_epoch: 1,

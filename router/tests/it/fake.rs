@@ -274,6 +274,7 @@ impl Connection<'_> {
         let server = Server { name: name.clone(), incarnation: *incarnation };
         let (view, ranges) = (*changes.borrow(), self.node.state().ranges.clone());
         let view = NodeView {
+            abandoned_renames: Vec::new(),
             server,
             view,
             ring_epoch: 1,

@@ -1,11 +1,12 @@
 //! Clients that send more than they read.
 
 use std::io::Write as _;
+use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::world::World;
+use crate::world::{World, until};
 
 /// With keys and values of this length, commands and answers are each more than the buffers of a
 /// socket hold.
@@ -85,4 +86,20 @@ fn clients_share_their_memory() {
     world.until_metrics("clients_disconnected_total 1");
     modest.expect(std::iter::repeat_n(&value, N_COMMANDS / 4));
     world.until_metrics("clients_memory_bytes 0");
+}
+
+#[test]
+fn commands_are_executed_although_their_client_has_closed_without_reading() {
+    let world = World::start(1);
+    // DBSIZE is sent alone, so its reply meets the closed connection before the rest is sent.
+    let commands = ["PING", "DBSIZE", "DBSIZE", "DBSIZE", "SET last 1"];
+    world.nodes[0].hold(true);
+    world.client().send_all(commands);
+    world.nodes[0].hold(false);
+    let mut request = TcpStream::connect(world.router.http_address).expect("a connection");
+    let put = b"PUT /kv/put HTTP/1.1\r\nhost: localhost\r\ncontent-length: 1\r\n\r\n2";
+    request.write_all(put).expect("sent");
+    drop(request);
+    let mut client = world.client();
+    until("both writes are executed", || client.ask("MGET last put") == "[1 2]");
 }

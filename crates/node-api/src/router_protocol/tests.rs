@@ -103,6 +103,7 @@ fn a_view_has_one_form() {
     let server = Server { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
     let ranges = RangeMap::from_iter([(range(), Claim { epoch: 3, frozen: true })]);
     let view = NodeView {
+        abandoned_renames: Vec::new(),
         server,
         view: 7,
         ring_epoch: 4,

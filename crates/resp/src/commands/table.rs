@@ -194,6 +194,7 @@ commands! {
         "key value [IFNONE|IFMATCH version] [PX milliseconds] [OLD]";
     RingkvRemove "ringkv.remove" -2 [1 1 1] Write One "7.0.0"
         "Deletes a key, by the version that it has if so wished." "key [IFMATCH version]";
+    RingkvRename "ringkv.rename" -5 [0 0 0] Node One "7.0.0" "Runs one step of a RENAME." "";
     RingkvResume "ringkv.resume" 3 [0 0 0] Node One "7.0.0"
         "Lets commands on a refused range run again on this connection." "";
     RingkvScan "ringkv.scan" -4 [0 0 0] Node One "7.0.0" "Returns keys in a part of a range." "";

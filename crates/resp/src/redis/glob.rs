@@ -1,10 +1,19 @@
 //! Pure. Patterns of KEYS and SCAN, as Redis reads them: `*`, `?`, `[a-c]`, `[^x]`, `\` quotes.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
+
+/// The steps that one pattern may take over all texts: a few tenths of a second.
+const MAX_STEPS: usize = 64 << 20;
+const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
 /// A pattern; every byte string is one. Matching takes at most pattern times text steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Glob(Bytes);
+pub struct Glob {
+    pattern: Bytes,
+    steps_left: Cell<usize>,
+}
 
 impl Glob {
     /// The pattern in these bytes.
@@ -16,22 +25,28 @@ impl Glob {
                 kept.push(*byte);
             }
         }
-        Self(kept.into())
+        Self { pattern: kept.into(), steps_left: Cell::new(MAX_STEPS) }
     }
 
     /// Whether the whole text fits.
-    pub fn matches(&self, text: &[u8]) -> bool {
-        let (mut pattern, mut rest) = (self.0.as_ref(), text);
+    ///
+    /// # Errors
+    /// This pattern has used up its steps. The text of the error reply.
+    pub fn matches(&self, text: &[u8]) -> Result<bool, &'static str> {
+        let (mut pattern, mut rest) = (self.pattern.as_ref(), text);
         // Where to go on after a mismatch: behind the last star, which takes one byte more.
         let mut retry: Option<(&[u8], &[u8])> = None;
         loop {
+            // A class may be as long as the rest of the pattern.
+            let steps = if pattern.starts_with(b"[") { pattern.len() } else { 1 };
+            self.steps_left.set(self.steps_left.get().checked_sub(steps).ok_or(TOO_EXPENSIVE)?);
             let fitting = match (pattern, rest) {
                 ([b'*', after @ ..], _) => {
                     retry = Some((after, rest));
                     Some((after, rest))
                 }
-                ([], []) => return true,
-                (_, []) => return false,
+                ([], []) => return Ok(true),
+                (_, []) => return Ok(false),
                 (_, [byte, others @ ..]) => take_one(pattern, *byte).map(|after| (after, others)),
             };
             (pattern, rest) = match (fitting, retry) {
@@ -40,7 +55,7 @@ impl Glob {
                     retry = Some((after, from));
                     (after, from)
                 }
-                (None, _) => return false,
+                (None, _) => return Ok(false),
             };
         }
     }

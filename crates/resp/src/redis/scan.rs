@@ -22,9 +22,14 @@ const NO_TYPE: &str = "other";
 
 impl ScanOptions {
     /// Whether the key is to be returned, with a value of that type.
-    pub fn fit(&self, key: &[u8], kind: &str) -> bool {
-        self.kind.is_none_or(|wanted| wanted == kind)
-            && self.pattern.as_ref().is_none_or(|pattern| pattern.matches(key))
+    ///
+    /// # Errors
+    /// As [`Glob::matches`].
+    pub fn fit(&self, key: &[u8], kind: &str) -> Result<bool, &'static str> {
+        if self.kind.is_some_and(|wanted| wanted != kind) {
+            return Ok(false);
+        }
+        self.pattern.as_ref().map_or(Ok(true), |pattern| pattern.matches(key))
     }
 
     /// Reads `[MATCH p] [COUNT n] [TYPE t]` from a word on; gives the count too.

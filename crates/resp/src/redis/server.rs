@@ -12,6 +12,9 @@ use super::{
     DATABASES, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Outcome, Reply, SLOW, parse_integer,
 };
 
+/// The longest CONFIG GET: each of its patterns is matched against every setting.
+const MAX_CONFIG_GET_BYTES: usize = 16 << 10;
+
 /// Answers a command of kind `Server`.
 pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome {
     match id {
@@ -66,12 +69,16 @@ fn role() -> Reply {
 fn config(command: &Command, facts: &Facts) -> Outcome {
     let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
     match (subcommand.as_slice(), command.len()) {
+        (b"get", 3..) if command.raw().len() > MAX_CONFIG_GET_BYTES => {
+            Err(format!("ERR CONFIG GET takes at most {MAX_CONFIG_GET_BYTES} bytes").into())
+        }
         (b"get", 3..) => {
             let patterns: Vec<_> =
                 command.args().skip(2).map(|word| Glob::new(&word.to_ascii_lowercase())).collect();
             let settings = settings(facts).into_iter();
-            let chosen = settings
-                .filter(|(name, _)| patterns.iter().any(|glob| glob.matches(name.as_bytes())));
+            let chosen = settings.filter(|(name, _)| {
+                patterns.iter().any(|glob| glob.matches(name.as_bytes()) == Ok(true))
+            });
             Ok(Reply::Map(chosen.map(|(name, v)| (Reply::text(name), Reply::text(v))).collect()))
         }
         (b"resetstat", 2) => Ok(Reply::Ok),

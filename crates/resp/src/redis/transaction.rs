@@ -2,6 +2,7 @@
 //! between MULTI and EXEC.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
@@ -16,7 +17,8 @@ const MAX_QUEUED_BYTES: usize = 32 << 20;
 /// The most keys that a client watches.
 const MAX_WATCHED_KEYS: usize = 4_096;
 
-/// A key, and the version that it had when the client began to watch it; 0 where there was none.
+/// A key, and the version that it had when the client began to watch it. For a missing key the
+/// server gives a negative token instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
     /// The key.
@@ -100,8 +102,10 @@ impl Transaction {
         &mut self,
         versions: impl IntoIterator<Item = Watched>,
     ) -> Result<(), &'static str> {
+        let mut seen = BTreeSet::new();
         for Watched { key, version } in versions {
-            if self.watched.iter().any(|watched| watched.key == key) {
+            // The set keeps a command that repeats a key from searching the list again and again.
+            if !seen.insert(key.clone()) || self.watched.iter().any(|watched| watched.key == key) {
                 continue;
             }
             if self.watched.len() >= MAX_WATCHED_KEYS {

@@ -201,3 +201,16 @@ fn arguments_are_slices_of_the_buffer() {
     assert_eq!(first.arg(40), None);
     assert!(second.name_is("PING") && second.arg_is(0, "Ping") && !second.arg_is(1, "PING"));
 }
+
+#[test]
+fn only_a_serialized_value_may_be_a_little_over_the_limit() {
+    let is_taken = |name: &str, n_bytes: usize| {
+        let command = crate::Command::new(&[name, "key", "0", &"x".repeat(n_bytes)]);
+        let mut decoder = crate::CommandDecoder::new(Limits::for_values(100));
+        let decoded = decoder.decode(&mut command.raw().as_ref().into());
+        matches!(decoded, Ok(Some(crate::Decoded::Command(_))))
+    };
+    let most = 100 + crate::MAX_PAYLOAD_OVERHEAD_BYTES;
+    assert!(is_taken("restore", most) && !is_taken("restore", most + 1));
+    assert!(is_taken("SETEX", 100) && !is_taken("SETEX", 101));
+}

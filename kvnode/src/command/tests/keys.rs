@@ -105,3 +105,18 @@ fn dumps_of_redis_are_read() {
         }
     }
 }
+
+#[test]
+fn a_dump_is_at_most_a_little_longer_than_its_value() {
+    let mut bench = crate::executor::Bench::at(1_000);
+    let fields: String = (0..500).map(|n| format!(" {n:03} v")).collect();
+    bench.ask(&format!("HSET many{fields}"));
+    for n in 0..63 {
+        bench.ask(&format!("HSET long {n:02} {}", "x".repeat(0x4000)));
+    }
+    for (key, stored) in [("many", 500 * (8 + 4)), ("long", 63 * (8 + 2 + 0x4000))] {
+        let Reply::Bulk(payload) = bench.reply(&format!("DUMP {key}")) else { panic!("no dump") };
+        assert!(payload.len() <= stored + resp::MAX_PAYLOAD_OVERHEAD_BYTES, "{key}");
+        assert_eq!(dump::decode(&payload, stored).map(|value| value.bytes.len()), Ok(stored));
+    }
+}

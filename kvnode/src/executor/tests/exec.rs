@@ -87,24 +87,100 @@ fn what_is_no_transaction_is_refused() {
 }
 
 #[test]
-fn a_transaction_that_runs_for_too_long_is_not_carried_on() {
-    let mut bench = Bench::new();
-    bench.limits().max_transaction_time = Duration::ZERO;
-    check(&mut bench, &[("MULTI", "OK"), ("SET k v", "QUEUED")]);
-    let reply = bench.ask("EXEC");
-    assert!(reply.starts_with("[ERR the transaction ran for too long"), "{reply}");
-    check(&mut bench, &[("EXISTS k", "0")]);
+fn a_missing_key_that_came_and_went_ends_a_transaction() {
+    for (changes, is_aborted) in [
+        (&["SET k v", "DEL k"][..], true),
+        (&["HSET k f v", "HDEL k f"], true),
+        (&["SET k v", "RENAME k {k}2"], true),
+        (&["SET k v PXAT 1"], true),
+        (&["SET k v PX 5"], true),
+        (&["RINGKV.EXEC 0 3 SET k v 2 DEL k"], true),
+        (&["EVAL redis.call('SET','k',1)redis.call('DEL','k') 1 k"], true),
+        (&["SET other v", "DEL other", "DEL k", "EXPIRE k 1", "WATCH k"], false),
+    ] {
+        let mut bench = Bench::new();
+        check(&mut bench, &[("WATCH k", "OK"), ("MULTI", "OK"), ("PING", "QUEUED")]);
+        for change in changes {
+            bench.ask_as_router(change);
+        }
+        bench.time.pass(10);
+        assert_eq!(bench.reply("EXEC") == Reply::NullArray, is_aborted, "{changes:?}");
+    }
 }
 
 #[test]
-fn what_is_written_as_one_is_bounded_for_copies() {
+fn a_missing_key_counts_as_changed_after_a_restart_or_a_handoff() {
     let mut bench = Bench::new();
-    bench.limits().max_atomic_bytes = Some(1);
-    check(&mut bench, &[("MULTI", "OK"), ("SET {t}a vv", "QUEUED"), ("SET {t}b v", "QUEUED")]);
-    let script = "EVAL redis.call('SET',KEYS[1],'vv');redis.call('SET',KEYS[2],'v') 2 {t}c {t}d";
-    for line in ["EXEC", script] {
-        let reply = bench.ask(line);
-        assert!(reply.contains("too much is written at once"), "{reply}");
+    let exec = |bench: &mut Bench, watched: &str| {
+        let token = watched.trim_matches(['[', ']']);
+        answer_of(bench.run_as_router(&format!("RINGKV.EXEC 1 k {token}"))).0 != Reply::NullArray
+    };
+    let watched = bench.ask_as_router("WATCH k");
+    bench.publish(&without("other"));
+    assert!(exec(&mut bench, &watched));
+    assert!(!exec(&mut Bench::new(), &watched));
+    bench.publish(&without("k"));
+    bench.publish(&serving());
+    assert!(!exec(&mut bench, &watched));
+}
+
+#[test]
+fn every_limit_aborts_a_whole_transaction_or_script() {
+    type Tighten = fn(&mut ExecutorLimits);
+    let cases: [(Tighten, &str, &str); 8] = [
+        (|limits| limits.max_transaction_time = Duration::ZERO, "GET {t}k", "ran for too long"),
+        (|limits| limits.max_atomic_bytes = 5_000, "COPY {t}k {t}l", "may write at most 5000"),
+        (|limits| limits.max_reply_bytes = 4_000, "GET {t}k", "limit|too "),
+        (|limits| limits.max_value_bytes = 5_000, "APPEND {t}k x", "exceeds maximum"),
+        (|limits| limits.max_value_bytes = 8, "HSET {t}h field value", "a hash takes 8 bytes"),
+        (|limits| limits.max_value_bytes = 1, "SET {t}l long", "over the limit of 1 bytes"),
+        (|_| (), "LCS {t}k {t}k", "the strings are too long"),
+        (|_| (), "GET t", "damaged"),
+    ];
+    for (tighten, command, reasons) in cases {
+        let mut bench = Bench::new();
+        bench.ask("SETRANGE {t}k 4999 x");
+        bench.damage(b"t", b"no record");
+        tighten(bench.limits());
+        let call = command.replace(' ', "','");
+        let script = format!(
+            "EVAL redis.call('SET',KEYS[1],1)return{{pcall(redis.pcall,'{call}')}} 1 {{t}}first"
+        );
+        check(&mut bench, &[("MULTI", "OK"), ("SET {t}first 1", "QUEUED"), (command, "QUEUED")]);
+        for (line, code) in [("EXEC", "EXECABORT "), (&script, "ERR ")] {
+            let reply = bench.ask(line);
+            let has_reason = reasons.split('|').any(|reason| reply.contains(reason));
+            assert!(reply.starts_with(code) && has_reason, "{line}: {reply:.200}");
+            check(&mut bench, &[("EXISTS {t}first {t}l {t}h", "0")]);
+        }
     }
-    check(&mut bench, &[("EXISTS {t}a", "1"), ("EXISTS {t}b {t}d", "0")]);
+}
+
+#[test]
+fn a_script_that_is_aborted_takes_its_transaction_with_it() {
+    let mut bench = Bench::new();
+    let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('LPUSH',KEYS[1],1) 1 b";
+    check(&mut bench, &[("MULTI", "OK"), ("SET a 1", "QUEUED"), (script, "QUEUED")]);
+    assert!(bench.ask("EXEC").starts_with("EXECABORT "));
+    check(&mut bench, &[("EXISTS a b", "0")]);
+}
+
+#[test]
+fn a_plain_command_that_loads_large_values_for_too_long_changes_nothing() {
+    let mut bench = Bench::new();
+    check(&mut bench, &[("SETRANGE a 99999 x", "100000"), ("SETRANGE b 99999 x", "100000")]);
+    bench.limits().max_transaction_time = Duration::ZERO;
+    assert!(bench.ask("DEL a b").contains("ran for too long"));
+    check(&mut bench, &[("EXISTS a", "1")]);
+}
+
+#[test]
+fn staged_writes_reach_a_handoff_in_the_order_of_their_versions() {
+    let mut bench = Bench::new();
+    let queue = bench.open_capture(RangeSet::full(), 1 << 20);
+    let sets: String = (0..20).map(|n| format!(" 3 SET k{} v", n % 15)).collect();
+    bench.ask_as_router(&format!("RINGKV.EXEC 0{sets}"));
+    let captured = queue.drain_durable(BatchNo::MAX, usize::MAX);
+    assert_eq!(captured.len(), 15);
+    assert!(captured.is_sorted_by_key(|write| write.version));
 }

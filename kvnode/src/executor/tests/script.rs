@@ -39,13 +39,14 @@ fn a_script_sees_its_own_writes_and_all_or_none_of_them_count() {
 }
 
 #[test]
-fn a_script_has_its_keys_and_nothing_else() {
+fn a_script_has_the_keys_of_one_slot_and_nothing_else() {
     let mut bench = Bench::new();
     for (text, expected) in [
         (
             "return redis.call('GET', 'other')",
-            "ERR a script uses the keys that it names among KEYS",
+            "ERR a script may use its KEYS and other keys with the hash tag",
         ),
+        ("redis.call('SET', '{k}:17', 'x') return redis.call('GET', '{k}:17')", "\"x\""),
         ("return redis.call('RINGKV.GET', KEYS[1])", "ERR This Redis command is not allowed from"),
         ("return redis.call('EVAL', 'return 1', 0)", "ERR This Redis command is not allowed from"),
         ("return redis.call('FLUSHALL')", "ERR This Redis command is not allowed from script"),
@@ -72,6 +73,7 @@ fn a_script_has_its_keys_and_nothing_else() {
             "EVAL_RO return{redis.pcall('SET',KEYS[1],1).err} 1 k",
             "[\"ERR Write commands are not allow",
         ),
+        ("EVAL_RO #!lua\nreturn(1) 0", "ERR Can not execute a script with write flag"),
         ("SCRIPT LOAD return", "\"63143b6f8007b98c53ca2149822777b3566f9241\""),
         ("SCRIPT EXISTS 63143B6F8007B98C53CA2149822777B3566F9241 x", "[1, 0]"),
         ("EVALSHA 63143b6f8007b98c53ca2149822777b3566f9241 1 k", "(nil)"),
@@ -127,4 +129,11 @@ fn a_full_disk_takes_only_scripts_that_do_not_grow_the_data() {
     let refused = eval(&mut bench, "return redis.call('SET', KEYS[1], 'w')", &[]);
     assert!(refused.starts_with("ERR disk full"), "{refused}");
     assert_eq!(eval(&mut bench, "return redis.call('DEL', KEYS[1])", &[]), "1");
+}
+
+#[test]
+fn a_script_loads_only_the_keys_that_it_uses() {
+    let mut bench = Bench::new();
+    bench.damage(b"t", b"no record");
+    assert_eq!(bench.ask("EVAL return(redis.call('INCR',KEYS[2])) 2 t {t}n"), "1");
 }

@@ -197,3 +197,40 @@ fn a_watch_is_answered_by_a_change() {
         assert_eq!(second.ranges.len(), 2);
     });
 }
+
+#[test]
+fn commands_run_although_their_client_has_closed_without_reading() {
+    with_server(config(), async |server| {
+        server.publish(frozen("held")).await;
+        let mut leaving = server.connect().await;
+        let value = format!("SET big {}", "x".repeat(30_000));
+        let mut lines = vec![value.as_str(), "GET held"];
+        lines.extend(["GET big"; 200]);
+        lines.push("SET last 1");
+        leaving.send(&lines).await;
+        server.wait_for_commands(2).await;
+        drop(leaving);
+        server.publish(serving()).await;
+        while server.metrics.connections.get() > 0 {
+            tokio::task::yield_now().await;
+        }
+        server.connect().await.check(&[("GET last", "$1")]).await;
+    });
+}
+
+#[test]
+fn a_step_of_a_rename_is_answered_after_its_fsync_whatever_the_durability() {
+    let store = crate::store::StoreConfig::small(crate::store::Durability::EverySec);
+    with_server(Config { store, ..config() }, async |server| {
+        let mut client = server.connect().await;
+        server.engine.faults().holds_syncs = true;
+        client.check(&[("SET a v", "+OK")]).await;
+        client.send(&["RINGKV.RENAME b a 1 OPEN", "GET a"]).await;
+        client.hears_nothing_for(50).await;
+        server.engine.let_go();
+        client.hears(&[":1", "$v"]).await;
+        server.engine.faults().holds_syncs = true;
+        client.check(&[("SET a w", "+OK")]).await;
+        server.engine.let_go();
+    });
+}

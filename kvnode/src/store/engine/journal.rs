@@ -193,6 +193,10 @@ impl Log {
     ) -> io::Result<Place> {
         encode_frame(put_body, position, self.on_disk, self.head.salt, &mut self.buffer);
         let n_bytes = self.buffer.len();
+        // The executor's limits rule this out. Written anyway, the frame would hide all later ones.
+        if u32::try_from(n_bytes).is_err() {
+            return Err(io::Error::other("a commit is too long for its length field"));
+        }
         let end = self.end + n_bytes as u64;
         let is_with_zeros = syncs && end > self.zeros_end && n_bytes <= MAX_COMMIT_BYTES;
         if is_with_zeros {

@@ -32,7 +32,7 @@ pub(crate) struct Faults {
     /// What [`Engine::free_bytes`] says.
     pub(crate) free_bytes: Option<u64>,
     /// Each sync waits for [`FaultyEngine::let_go`].
-    pub(super) holds_syncs: bool,
+    pub(crate) holds_syncs: bool,
     /// Each commit does.
     holds_commits: bool,
     /// A commit that is begun is done at [`FaultyEngine::agree`].

@@ -3,10 +3,10 @@ use crate::redis::Glob;
 fn check(pattern: &str, fits: &[&str], others: &[&str]) {
     let glob = Glob::new(pattern.as_bytes());
     for text in fits {
-        assert!(glob.matches(text.as_bytes()), "{pattern} fits {text}");
+        assert_eq!(glob.matches(text.as_bytes()), Ok(true), "{pattern} fits {text}");
     }
     for text in others {
-        assert!(!glob.matches(text.as_bytes()), "{pattern} does not fit {text}");
+        assert_eq!(glob.matches(text.as_bytes()), Ok(false), "{pattern} does not fit {text}");
     }
 }
 
@@ -35,4 +35,11 @@ fn hostile_patterns_end_soon() {
     let text = "a".repeat(10_000);
     check(&"a*".repeat(50), &[&text], &[]);
     check(&format!("{}b", "*a".repeat(50)), &[], &[&text]);
+}
+
+#[test]
+fn the_steps_of_a_pattern_are_bounded() {
+    let glob = Glob::new(format!("*[b]{}", "c".repeat(1 << 20)).as_bytes());
+    assert_eq!(glob.matches(b"a"), Ok(false));
+    assert!(glob.matches(&[b'a'; 100]).is_err());
 }

@@ -135,7 +135,7 @@ fn an_idle_store_frees_what_was_deleted_or_overwritten() {
 #[test]
 fn an_idle_follower_frees_tables_and_the_journals_that_nobody_needs() {
     let dir = tempfile::tempdir().unwrap();
-    let (engine, _) = DiskEngine::open_copied(dir.path(), EAGER, &no_failure()).unwrap();
+    let (engine, _) = DiskEngine::open_copied(dir.path(), EAGER, &no_failure(), |_| false).unwrap();
     let at = |index| Position { index, term: 1 };
     engine.apply(&Vec::from_iter((0..50).map(|n| put_sized(n, 5_000))), at(1)).unwrap();
     engine.flush(at(1)).unwrap();

@@ -1,0 +1,81 @@
+//! Shell. Lets WATCH notice a missing key that was created and deleted again.
+//!
+//! A missing key has no version, so WATCH gets a token instead, which is valid until the key is
+//! removed. Forgetting a token is always safe: it only aborts a transaction needlessly. So the
+//! tokens are kept in memory, and a restart, a failover or a handoff drops them.
+
+use std::collections::HashMap;
+
+use planted::Bug;
+use ring::Point;
+use shell::rng::{OsRng, Rng as _};
+
+/// A token stays valid until at least this many other missing keys have been watched.
+pub(super) const MAX_RECENT_TOKENS: usize = 1 << 16;
+
+/// The tokens of the missing keys that were watched most recently.
+#[derive(Debug)]
+pub(super) struct MissingKeys {
+    recent: HashMap<Point, i64>,
+    older: HashMap<Point, i64>,
+    last_token: i64,
+}
+
+impl MissingKeys {
+    pub(super) fn new() -> Self {
+        // Negative, so that no token equals a version; random, so that no other process has it.
+        let last_token = -(OsRng.next_u64() >> 2).cast_signed();
+        Self { recent: HashMap::new(), older: HashMap::new(), last_token }
+    }
+
+    /// The token of a key that is missing now.
+    pub(super) fn token(&mut self, point: Point) -> i64 {
+        if let Some(token) = self.recent.get(&point) {
+            return *token;
+        }
+        let token = self.older.remove(&point).unwrap_or_else(|| {
+            self.last_token -= 1;
+            self.last_token
+        });
+        if self.recent.len() >= MAX_RECENT_TOKENS {
+            self.older = std::mem::take(&mut self.recent);
+        }
+        self.recent.insert(point, token);
+        token
+    }
+
+    /// The key is being removed, so it has existed since its token was given out.
+    pub(super) fn removed(&mut self, point: Point) {
+        if !self.recent.is_empty() && !planted::is(Bug::WatchMissesRecreation) {
+            self.recent.remove(&point);
+        }
+        if !self.older.is_empty() {
+            self.older.remove(&point);
+        }
+    }
+
+    /// Forgets the keys that another server may change from now on.
+    pub(super) fn retain(&mut self, is_owned: impl Fn(Point) -> bool) {
+        self.recent.retain(|point, _| is_owned(*point));
+        self.older.retain(|point, _| is_owned(*point));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_bounded_and_never_reused() {
+        let mut keys = MissingKeys::new();
+        let (kept, dropped) = (keys.token(Point::MIN), keys.token(Point::MAX));
+        for n in 1..=2 * MAX_RECENT_TOKENS {
+            keys.token(Point(n as u128));
+            if n % (MAX_RECENT_TOKENS / 2) == 0 {
+                assert_eq!(keys.token(Point::MIN), kept);
+            }
+        }
+        assert!(keys.recent.len() + keys.older.len() <= 2 * MAX_RECENT_TOKENS);
+        assert!(keys.token(Point::MAX) < dropped && dropped < 0);
+    }
+}

@@ -1,0 +1,153 @@
+//! Shell. Carries out the steps of a RENAME; the crate `renaming` decides what they do.
+//!
+//! The intents of a key are a record with the key's name in a reserved database. That record lies
+//! in the key's slot, so it is replicated, handed off and migrated together with the key. It has a
+//! reserved expiry time, by which the expiry index finds all of them when a range arrives.
+
+use renaming::{Answer, Current, Effect, Intents, Request, Step};
+use resp::Command;
+use resp::commands::check_key_length;
+use ring::{HashTags, KeyHash};
+
+use super::keys::Guards;
+use super::rename_index::DATABASE;
+use super::{Blocked, Executor, Transaction, Verdict};
+use crate::command::connection::Session;
+use crate::command::{Entry, Failure, Keyspace as _, Value};
+use crate::store::{Record, RecordKey, StoreError};
+
+/// The expiry time of intents, which is never reached and which no client can set.
+pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
+const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
+
+impl Executor {
+    /// Runs a RINGKV.RENAME.
+    pub(super) fn rename(
+        &mut self,
+        session: &Session,
+        command: &Command,
+    ) -> Result<Verdict, Blocked> {
+        let request = Request::parse(command, self.database).ok_or(MALFORMED)?;
+        self.check_admission(session)?;
+        request.keys().into_iter().try_for_each(check_key_length).map_err(Failure::limit)?;
+        let ([name, other], hash) = (request.keys(), self.key_hash());
+        let key = RecordKey::of(hash, name);
+        if request.step == Step::Try {
+            return self.rename_here(session, &key, &RecordKey::of(hash, other));
+        }
+        let record_key = RecordKey::of(KeyHash { database: DATABASE, ..hash }, name);
+        // Steps overtake the commands that were refused because of the lock which they release.
+        let guards = Guards { marks: None, ..self.guards(session) };
+        guards.check_served(&key, true)?;
+        guards.check_served(&record_key, true)?;
+        self.check_room(request.step.grows())?;
+
+        let now_ms = self.now_ms();
+        let mut space = self.transaction(now_ms);
+        let before = load_intents(&mut space, &record_key)?;
+        let mut intents = before.clone();
+        let needs_key = matches!(request.step, Step::Lock | Step::Delete);
+        let entry = if needs_key { space.load(&key)? } else { None };
+        // The migration to hash tags gives records new versions.
+        let is_stable = hash.hash_tags == HashTags::On;
+        let version = entry.as_ref().filter(|_| is_stable).map_or(0, |entry| entry.version);
+        let record = entry.filter(|_| request.step == Step::Lock).map(encode);
+        let answer = match intents.apply(&request, Current { record, version }, now_ms) {
+            Effect::Wait => return Err(self.guards(session).locked(key.point())),
+            Effect::Answer(answer) => answer,
+            Effect::Write(record) => {
+                let record = Record::decode(record).map_err(|_| MALFORMED)?;
+                let value = Value { kind: record.kind, bytes: record.value.ok_or(MALFORMED)? };
+                space.put(&key, value, record.expiry_ms);
+                Answer::Yes
+            }
+            Effect::Delete => {
+                space.remove(&key);
+                Answer::Yes
+            }
+        };
+        if intents != before {
+            if intents.is_empty() {
+                space.remove(&record_key);
+            } else {
+                space.put(&record_key, intents.encode().into(), Some(INTENTS_EXPIRY_MS));
+            }
+            self.renames.set(&record_key, intents);
+        }
+        Ok(Verdict::AnswerWhenDurable(answer.into_reply(), self.data.writer.last_batch()))
+    }
+
+    /// Renames in one step if both keys are on this shard.
+    fn rename_here(
+        &mut self,
+        session: &Session,
+        source: &RecordKey,
+        target: &RecordKey,
+    ) -> Result<Verdict, Blocked> {
+        let is_here = self.segments.ranges.get(target.point()).is_some();
+        self.guards(session).check(source, true)?;
+        if is_here {
+            self.guards(session).check(target, true)?;
+        }
+        self.check_room(true)?;
+        let now_ms = self.now_ms();
+        let mut space = self.transaction(now_ms);
+        let answer = match space.load(source)? {
+            None => Answer::Missing,
+            Some(_) if !is_here => Answer::No,
+            Some(Entry { kind, value: bytes, expiry_ms, .. }) => {
+                space.remove(source);
+                space.put(target, Value { kind, bytes }, expiry_ms);
+                Answer::Yes
+            }
+        };
+        Ok(Verdict::Answer(answer.into_reply(), space.depends_on()))
+    }
+
+    /// Rebuilds the index of intents, after the owned ranges or the places of keys have changed.
+    pub(super) fn load_renames(&mut self) {
+        let known = std::mem::take(&mut self.renames).into_record_keys();
+        let stored = self.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
+        // The index may hold entries of records that are gone.
+        self.renames.has_removed = true;
+        let unreadable = |error: StoreError| {
+            let error = error.or_fatal();
+            tracing::error!(%error, "cannot read unfinished renames; their keys are not locked");
+        };
+        let stored = stored.map_while(|record_key| record_key.map_err(unreadable).ok());
+        for record_key in known.chain(stored) {
+            self.load_rename(&record_key).unwrap_or_else(unreadable);
+        }
+    }
+
+    fn load_rename(&mut self, record_key: &RecordKey) -> Result<(), StoreError> {
+        if self.segments.ranges.get(record_key.point()).is_some() {
+            let intents = load_intents(&mut self.transaction(0), record_key)?;
+            self.renames.set(record_key, intents);
+        }
+        Ok(())
+    }
+
+    /// Tells routers which renames they should finish. Returns whether the expiry index may hold
+    /// entries of intents that are gone.
+    pub(super) fn report_renames(&mut self) -> bool {
+        let now_ms = self.now_ms();
+        let reported = self.renames.next_report(now_ms);
+        if reported != self.data.stats.abandoned_renames {
+            self.data.stats.abandoned_renames = reported;
+            self.tell_view();
+        }
+        std::mem::take(&mut self.renames.has_removed)
+    }
+}
+
+fn load_intents(space: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents, StoreError> {
+    let Some(entry) = space.load(key)? else { return Ok(Intents::default()) };
+    let damaged = || StoreError::Corrupt(format!("the renames of {key:?} are damaged"));
+    Intents::decode(&entry.value).ok_or_else(damaged)
+}
+
+/// The form in which a value travels from the source to the target.
+fn encode(Entry { kind, value, expiry_ms, version }: Entry) -> bytes::Bytes {
+    Record { version, expiry_ms, kind, value: Some(value) }.encode()
+}

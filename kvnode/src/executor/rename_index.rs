@@ -1,0 +1,93 @@
+//! Pure. The unfinished renames of a server, in memory, so that commands need no lookup to see that
+//! their keys are not locked.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use renaming::{Intents, Rename};
+use ring::Point;
+
+use crate::store::RecordKey;
+
+/// The database of intents. No client can select it.
+pub(super) const DATABASE: u8 = 17;
+/// The most abandoned renames that a server reports at a time, in bytes. The rest follow in the
+/// next reports.
+const MAX_REPORTED_BYTES: usize = 256 << 10;
+/// What each of them counts beside its two names.
+const REPORTED_OVERHEAD_BYTES: usize = 256;
+
+/// An index of the stored intents in the ranges that this server owns.
+#[derive(Debug, Default)]
+pub(super) struct Renames {
+    intents: BTreeMap<RecordKey, Intents>,
+    locked: BTreeSet<RecordKey>,
+    /// Where the next report starts, so that renames which cannot be finished do not hide others.
+    n_skipped: usize,
+    /// Whether a record of intents was removed since this was last reset.
+    pub(super) has_removed: bool,
+}
+
+impl Renames {
+    /// Whether commands on this key have to wait for its rename.
+    #[inline]
+    pub(super) fn is_locked(&self, key: &RecordKey) -> bool {
+        !self.locked.is_empty() && self.locked.contains(key)
+    }
+
+    /// The record with this key holds these intents now.
+    pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
+        let key = |database: u8| {
+            let point = record_key.point().0 ^ u128::from(DATABASE ^ database);
+            RecordKey::with_point(Point(point), record_key.key())
+        };
+        for database in self.intents.remove(record_key).iter().flat_map(Intents::locked_databases) {
+            self.locked.remove(&key(database));
+        }
+        self.locked.extend(intents.locked_databases().map(key));
+        if intents.is_empty() {
+            self.has_removed = true;
+        } else {
+            self.intents.insert(record_key.clone(), intents);
+        }
+    }
+
+    /// The keys of the records that it knows.
+    pub(super) fn into_record_keys(self) -> impl Iterator<Item = RecordKey> {
+        self.intents.into_keys()
+    }
+
+    /// The next abandoned renames to report to routers.
+    pub(super) fn next_report(&mut self, now_ms: u64) -> Vec<Rename> {
+        let mut n_bytes = 0;
+        let fits = |Rename { source, target, .. }: &&Rename| {
+            n_bytes += source.len() + target.len() + REPORTED_OVERHEAD_BYTES;
+            n_bytes <= MAX_REPORTED_BYTES
+        };
+        let abandoned = self.intents.values().flat_map(|intents| intents.abandoned(now_ms));
+        let reported: Vec<_> = abandoned.skip(self.n_skipped).take_while(fits).cloned().collect();
+        let has_more = n_bytes > MAX_REPORTED_BYTES;
+        self.n_skipped = if has_more { self.n_skipped + reported.len() } else { 0 };
+        reported
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use renaming::{Current, Request, Step};
+
+    use super::*;
+
+    #[test]
+    fn reports_are_bounded_and_take_turns() {
+        let mut renames = Renames::default();
+        for id in 0..6 {
+            let (source, target) = (vec![id; MAX_REPORTED_BYTES / 5], vec![id]);
+            let rename = Rename { id: id.into(), database: 0, source, target };
+            let mut intents = Intents::default();
+            intents.apply(&Request { rename, step: Step::Open }, Current::default(), 0);
+            renames.set(&RecordKey::with_point(Point(id.into()), &[id]), intents);
+        }
+        let mut ids = || Vec::from_iter(renames.next_report(u64::MAX).iter().map(|it| it.id));
+        assert_eq!([ids(), ids(), ids()], [vec![0, 1, 2, 3], vec![4, 5], vec![0, 1, 2, 3]]);
+    }
+}

@@ -1,0 +1,82 @@
+//! Shell. Bounds how long one command keeps all other clients of its shard waiting.
+//!
+//! It counts processor time, because a paused process or a busy machine is not the client's fault.
+
+use std::time::Duration;
+
+use shell::clock::thread_time;
+use tokio::time::Instant;
+
+use crate::command::Failure;
+
+/// Reading the processor time is a system call, so it is not read before this much wall time.
+const GRACE: Duration = Duration::from_millis(10);
+
+/// The time limit of one command.
+pub(super) struct TimeLimit {
+    max_time: Duration,
+    state: State,
+}
+
+enum State {
+    NotStarted,
+    InGrace(Instant),
+    /// The thread's processor time at the end of the grace period.
+    Counting(Duration),
+}
+
+impl TimeLimit {
+    /// A limit that runs from [`Self::start`] or from the first [`Self::check`].
+    pub(super) const fn new(max_time: Duration) -> Self {
+        Self { max_time, state: State::NotStarted }
+    }
+
+    pub(super) fn start(&mut self) {
+        if matches!(self.state, State::NotStarted) {
+            self.state = State::InGrace(Instant::now());
+        }
+    }
+
+    /// Fails if the time is up.
+    pub(super) fn check(&mut self) -> Result<(), Failure> {
+        let used = match self.state {
+            State::NotStarted => {
+                self.start();
+                return Ok(());
+            }
+            State::InGrace(began) if began.elapsed() < GRACE.min(self.max_time) => return Ok(()),
+            State::InGrace(_) => {
+                self.state = State::Counting(thread_time());
+                Duration::ZERO
+            }
+            State::Counting(since) => thread_time().saturating_sub(since),
+        };
+        if used < self.max_time {
+            return Ok(());
+        }
+        let limit = self.max_time.as_millis();
+        Err(Failure::limit(format!(
+            "ERR the command ran for too long (over {limit} ms of processor time); split it"
+        )))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn time_without_the_processor_does_not_count() {
+        let long_ago = Instant::now() - Duration::from_secs(3);
+        let mut limit =
+            TimeLimit { max_time: Duration::from_secs(2), state: State::InGrace(long_ago) };
+        assert!(limit.check().is_ok() && limit.check().is_ok());
+    }
+
+    #[test]
+    fn work_counts() {
+        let (mut limit, began) = (TimeLimit::new(Duration::from_millis(5)), thread_time());
+        while limit.check().is_ok() {}
+        assert!(thread_time() - began >= Duration::from_millis(5));
+    }
+}
