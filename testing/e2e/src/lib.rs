@@ -14,6 +14,7 @@ pub mod form;
 pub mod history;
 pub mod http;
 pub mod inventory;
+pub mod key_groups;
 pub mod load;
 pub mod network;
 pub mod outage;

@@ -1,14 +1,20 @@
-//! RENAME works between any two servers, and loses no change that is made meanwhile.
+//! RENAME is atomic between any two servers, whoever competes for its keys and whoever dies.
+
+use std::collections::BTreeSet;
 
 use anyhow::ensure;
-use e2e::cluster::{LocalCluster, Options};
+use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
+use e2e::key_groups::GroupClients;
+use e2e::network::Party;
+use e2e::process::{Signal, send};
 use e2e::resp::Client;
-use e2e::scenario;
+use e2e::{inventory, scenario, wait};
+use serde_json::json;
 
 /// Enough for every pair of three servers.
 const NAMES: usize = 50;
-/// The most bytes of a value, without what DUMP adds.
-const LONGEST: usize = (16 << 20) - 16;
+/// The most bytes of a value.
+const LONGEST: usize = 16 << 20;
 const INCREMENTS: u64 = 3_000;
 
 #[test]
@@ -35,7 +41,11 @@ fn a_value_goes_to_its_new_name_whole() -> anyhow::Result<()> {
         for n in 2..6 {
             client.require(&format!("RENAME {}:old {n}:old", n - 1), "OK").await?;
         }
-        let found = client.call(&[b"GET", b"5:old"]).await?;
+        let dump = client.call(&[b"DUMP", b"5:old"]).await?;
+        client.require("SELECT 3", "OK").await?;
+        let restore: [&[u8]; 4] = [b"RESTORE", b"copy", b"0", dump.bytes().unwrap_or_default()];
+        ensure!(client.call(&restore).await?.text() == "OK");
+        let found = client.call(&[b"GET", b"copy"]).await?;
         ensure!(found.bytes() == Some(&longest[..]));
         cluster.stop().await
     })
@@ -67,10 +77,35 @@ fn every_increment_counts_once_while_its_counter_is_renamed() -> anyhow::Result<
     })
 }
 
+#[test]
+fn commands_on_several_keys_are_linearizable_through_kills_and_rescaling() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::start(Options::nodes(3).apart()).await?;
+        let clients = GroupClients::start(&cluster.resp, 1);
+        let work = async || {
+            let enough = clients.n_answered() + 300;
+            let is_enough = async || (clients.n_answered() >= enough).then_some(()).ok_or("no");
+            wait::until("the clients get answers", SETTLED_WITHIN, is_enough).await
+        };
+        for victim in [Party::Router, Party::Server("kv-1".into())] {
+            work().await?;
+            send(cluster.process_of(&victim)?, Signal::KILL)?;
+        }
+        work().await?;
+        cluster.change("/scale", json!({ "servers": 2 })).await?;
+        cluster.wait_settled(2).await?;
+        work().await?;
+        clients.stop().await?;
+        // No record of a rename stays behind.
+        inventory::require_exact_placement(&cluster, BTreeSet::new()).await?;
+        cluster.stop().await
+    })
+}
+
 /// Takes what has been counted, under another name.
 async fn take(client: &mut Client, n: usize) -> anyhow::Result<u64> {
     let renamed = client.words(&format!("RENAME counter {n}:taken")).await?;
-    let is_refused = renamed == "-ERR no such key" || renamed.starts_with("-TRYAGAIN the key");
+    let is_refused = renamed == "-ERR no such key";
     ensure!(renamed == "OK" || is_refused, "{renamed}");
     let taken = client.words(&format!("GETDEL {n}:taken")).await?;
     ensure!((taken == "(nil)") == is_refused, "{renamed}, then {taken}");

@@ -3,6 +3,7 @@
 
 pub mod append;
 pub mod client_error;
+pub mod key_group;
 pub mod operation;
 pub mod random;
 pub mod register;

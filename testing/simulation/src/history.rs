@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use judge::append;
+use judge::key_group::KeyGroups;
 use judge::register::{self, Action, NIL, Operation, Value};
 use ring::{HashTags, KeyHash, RangeSet};
 
-/// A history of registers, of keys that were deleted, and of counters.
+/// A history of registers, of keys that were deleted, of counters, and of groups of keys.
 #[derive(Debug, Default)]
 pub(crate) struct History {
     /// Grows with each call and each answer.
@@ -18,6 +19,7 @@ pub(crate) struct History {
     lasting: BTreeSet<String>,
     lost: RangeSet,
     counters: BTreeMap<String, Vec<append::Operation>>,
+    pub(crate) groups: KeyGroups,
     pub(crate) n_operations: u64,
     pub(crate) n_errors: u64,
     violations: Vec<String>,
@@ -141,6 +143,7 @@ impl History {
             let violation = register::check(operations).err()?;
             Some(format!("NoLostAck: key {key}: {violation}"))
         });
+        let judged = judged.chain(self.groups.check(|key| self.is_lost(key)).err());
         self.violations.iter().cloned().chain(judged).chain(self.wrong_counters()).collect()
     }
 }

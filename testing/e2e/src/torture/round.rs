@@ -22,6 +22,7 @@ use crate::client_error::ClientError;
 use crate::clients::{Clients, MAX_LIFE, PIPELINE, Plan, Work, read_all};
 use crate::cluster::LocalCluster;
 use crate::history::{History, Violation, unix_ms};
+use crate::key_groups::GroupClients;
 use crate::outage::{Outage, Victim, unexplained};
 use crate::resp::{Answer, frame};
 use crate::status::Status;
@@ -124,6 +125,7 @@ pub(super) async fn run(
     let rings = Rings::watch(&stage.cluster.data);
     let clients = Clients::start(plan, &stage.cluster.resp, &history);
     let transfers = Transfers::start(&stage.cluster.resp);
+    let groups = GroupClients::start(&stage.cluster.resp, seed);
     let mut outages = match options.failovers {
         0 => drive(stage, options, round).await?,
         _ => failovers::drive(stage, options, round).await?,
@@ -134,6 +136,7 @@ pub(super) async fn run(
     clients.stop(&mut history).await?;
     rested?;
     stage.summary.operations += transfers.stop().await.context("transfers")?;
+    stage.summary.operations += groups.stop().await.context("commands on several keys")?;
 
     // What still expires would not be the same when it is read again.
     tokio::time::sleep(MAX_LIFE).await;

@@ -9,6 +9,8 @@ use bytes::BytesMut;
 use judge::INCR;
 use judge::append::Action as Increment;
 use judge::client_error::ErrorKind;
+use judge::key_group::Call;
+use judge::random::Random;
 use judge::register::{Action, NIL};
 use resp::{Command, Limits, ReplyDecoder, Value};
 use shell::net::TcpStream;
@@ -76,9 +78,10 @@ impl Client {
         if self.number == 0 {
             self.fill(&mut connection).await?;
         }
+        let mut random = Random::new(next_u64());
         while self.stage.work.get() == Work::Go {
             sleep(Duration::from_micros(next_u64() % THINK_US)).await;
-            match next_u64() % 10 {
+            match next_u64() % 13 {
                 0..=3 => self.write(&mut connection).await?,
                 4..=6 => self.read_any(&mut connection).await?,
                 7 => self.count(&mut connection).await?,
@@ -86,7 +89,11 @@ impl Client {
                     self.write_and_delete(&mut connection).await?;
                 }
                 8 => self.write_with_expiry(&mut connection).await?,
-                _ => self.read_deleted(&mut connection).await?,
+                9 => self.read_deleted(&mut connection).await?,
+                _ => {
+                    let call = self.stage.history.borrow_mut().groups.call(&mut random);
+                    self.use_group(&mut connection, &call).await?;
+                }
             }
         }
         self.wait_for_the_others().await;
@@ -207,6 +214,23 @@ impl Client {
         answer.map(drop)
     }
 
+    /// Sends a command on a group of keys, such as a RENAME.
+    async fn use_group(&mut self, connection: &mut Connection, call: &Call) -> anyhow::Result<()> {
+        let answer = async {
+            let mut last = String::new();
+            for words in &call.requests {
+                let words: Vec<&str> = words.iter().map(String::as_str).collect();
+                last = text_of(&connection.call(&words).await?);
+            }
+            anyhow::Ok(last)
+        };
+        let answer = answer.await;
+        let is_good = self.stage.history.borrow_mut().groups.answer(call, answer.as_deref().ok());
+        self.stage.history.borrow_mut().n_operations += 1;
+        self.note(&format!("{:?}", call.requests), &format!("{answer:?}"), is_good);
+        answer.map(drop)
+    }
+
     /// A key that is written once and deleted for good.
     async fn write_and_delete(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         self.n_temporary += 1;
@@ -270,6 +294,11 @@ impl Client {
         for key in registers.iter().filter(|key| reads_bulk || !key.starts_with("bulk")) {
             self.read(connection, key).await?;
         }
+        let n_keys = if reads_bulk { self.stage.history.borrow().groups.n_keys() } else { 0 };
+        for key in 0..n_keys {
+            let call = self.stage.history.borrow_mut().groups.last_read(key);
+            self.use_group(connection, &call).await?;
+        }
         let deleted = self.stage.history.borrow().deleted();
         for key in deleted {
             self.read_absent(connection, &key).await?;
@@ -325,6 +354,19 @@ async fn count_twice(connection: &mut Connection, key: &str) -> anyhow::Result<V
         Value::Array(Some(mut values)) => values.pop().unwrap_or(Value::Array(None)),
         answer => answer,
     })
+}
+
+/// An answer as [`judge::key_group`] takes it.
+fn text_of(value: &Value) -> String {
+    match value {
+        Value::Simple(text) | Value::Bulk(Some(text)) => String::from_utf8_lossy(text).into_owned(),
+        Value::Error(text) => format!("-{}", String::from_utf8_lossy(text)),
+        Value::Bulk(None) => "(nil)".to_owned(),
+        Value::Array(Some(values)) => {
+            format!("[{}]", values.iter().map(text_of).collect::<Vec<_>>().join(" "))
+        }
+        other => format!("{other:?}"),
+    }
 }
 
 struct Connection {

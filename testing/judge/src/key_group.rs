@@ -1,0 +1,282 @@
+//! Pure. Histories of commands on several keys: RENAME without hash tags, and scripts and
+//! transactions on two keys that share one. All clients work on one group of four keys until it has
+//! had enough commands, and each group's history must be linearizable as a whole.
+//!
+//! The judge searches for an order of the commands, and remembers the states that it has visited.
+//! That is exponential in the worst case, so groups are short.
+
+use std::collections::HashSet;
+
+use crate::client_error::ErrorKind;
+use crate::random::Random;
+
+/// The keys of a group. The first two share a hash tag.
+const KEYS: usize = 4;
+/// The commands of a group, without the last reads.
+const MAX_COMMANDS: usize = 40;
+/// A group ends early after so many commands without an answer; each doubles the search.
+const MAX_UNKNOWN: usize = 4;
+
+const SWAP: &str = "local a, b = unpack(redis.call('MGET', KEYS[1], KEYS[2])) \
+    redis.call('DEL', KEYS[1], KEYS[2]) \
+    if b then redis.call('SET', KEYS[1], b) end \
+    if a then redis.call('SET', KEYS[2], a) end return {a, b}";
+
+/// The values of the keys. Every write has a value of its own.
+type State = [Option<u64>; KEYS];
+
+/// What a client does; numbers of type `usize` are places of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Command {
+    Get(usize),
+    Set(usize, u64),
+    Take(usize),
+    Rename(usize, usize),
+    /// A script exchanges the first two keys.
+    Swap,
+    /// A transaction sets the first two keys.
+    SetBoth(u64, u64),
+}
+
+impl Command {
+    /// Carries it out as one Redis would, and returns the answer.
+    fn apply(self, state: &mut State) -> String {
+        let text = |value: Option<u64>| value.map_or("(nil)".to_owned(), |value| value.to_string());
+        let both = format!("[{} {}]", text(state[0]), text(state[1]));
+        match self {
+            Self::Get(key) => return text(state[key]),
+            Self::Take(key) => return text(state[key].take()),
+            Self::Set(key, value) => state[key] = Some(value),
+            Self::Rename(from, _) if state[from].is_none() => return "-ERR no such key".to_owned(),
+            Self::Rename(from, to) => state[to] = state[from].take(),
+            Self::Swap => state.swap(0, 1),
+            Self::SetBoth(first, second) => (state[0], state[1]) = (Some(first), Some(second)),
+        }
+        if matches!(self, Self::Swap | Self::SetBoth(..)) { both } else { "OK".to_owned() }
+    }
+}
+
+/// A command that a client is about to send.
+#[derive(Debug)]
+pub struct Call {
+    group: usize,
+    place: usize,
+    /// What to send, one after the other. The answer to the last one counts.
+    pub requests: Vec<Vec<String>>,
+}
+
+#[derive(Clone, Debug)]
+struct Operation {
+    command: Command,
+    called: u64,
+    answered: u64,
+    outcome: Outcome,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+enum Outcome {
+    /// It may take effect at any later time, or never.
+    Unknown,
+    /// It must have no effect.
+    Refused,
+    Answer(String),
+}
+
+/// The commands of all clients. Its methods must be called in the order of real time.
+#[derive(Debug, Default)]
+pub struct KeyGroups {
+    /// Grows with each call and each answer.
+    time: u64,
+    groups: Vec<Vec<Operation>>,
+}
+
+impl KeyGroups {
+    /// The names of a group's keys.
+    fn names(group: usize) -> [String; KEYS] {
+        [
+            format!("{{g{group}}}a"),
+            format!("{{g{group}}}b"),
+            format!("g{group}c"),
+            format!("g{group}d"),
+        ]
+    }
+
+    /// Chooses the next command of a client.
+    pub fn call(&mut self, random: &mut Random) -> Call {
+        let is_over = |group: &Vec<Operation>| {
+            let is_unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
+            let is_given_up = |operation: &&Operation| operation.answered != u64::MAX;
+            group.len() >= MAX_COMMANDS
+                || group.iter().filter(is_unknown).filter(is_given_up).count() >= MAX_UNKNOWN
+        };
+        if self.groups.last().is_none_or(is_over) {
+            self.groups.push(Vec::new());
+        }
+        let (key, value) = (random.below(KEYS as u32) as usize, 2 * self.time + 1);
+        let other = (key + 1 + random.below(KEYS as u32 - 1) as usize) % KEYS;
+        let command = match random.below(12) {
+            0..=1 => Command::Get(key),
+            2..=4 => Command::Set(key, value),
+            5 => Command::Take(key),
+            6 => Command::Swap,
+            7 => Command::SetBoth(value, value + 1),
+            _ => Command::Rename(key, other),
+        };
+        self.begin(self.groups.len() - 1, command)
+    }
+
+    /// The number of keys that were used; see [`Self::last_read`].
+    #[must_use]
+    pub fn n_keys(&self) -> usize {
+        self.groups.len() * KEYS
+    }
+
+    /// A read of the key with this number, for the end of the history.
+    pub fn last_read(&mut self, key: usize) -> Call {
+        self.begin(key / KEYS, Command::Get(key % KEYS))
+    }
+
+    fn begin(&mut self, group: usize, command: Command) -> Call {
+        self.time += 1;
+        let (called, answered) = (self.time, u64::MAX);
+        self.groups[group].push(Operation { command, called, answered, outcome: Outcome::Unknown });
+        let names = Self::names(group);
+        let words = |line: String| line.split(' ').map(str::to_owned).collect();
+        let [a, b, ..] = &names;
+        let requests = match command {
+            Command::Get(key) => vec![words(format!("GET {}", names[key]))],
+            Command::Set(key, value) => vec![words(format!("SET {} {value}", names[key]))],
+            Command::Take(key) => vec![words(format!("GETDEL {}", names[key]))],
+            Command::Rename(from, to) => {
+                vec![words(format!("RENAME {} {}", names[from], names[to]))]
+            }
+            Command::Swap => vec![["EVAL", SWAP, "2", a, b].map(str::to_owned).into()],
+            Command::SetBoth(first, second) => {
+                let sets = [format!("GETSET {a} {first}"), format!("GETSET {b} {second}")];
+                let lines = ["MULTI".to_owned()].into_iter().chain(sets).chain(["EXEC".to_owned()]);
+                lines.map(words).collect()
+            }
+        };
+        Call { group, place: self.groups[group].len() - 1, requests }
+    }
+
+    /// Notes the answer, or that the connection broke. An answer is written as `OK`, `7`, `(nil)`,
+    /// `[7 (nil)]` or `-ERR why`. Returns whether it says what the command found.
+    pub fn answer(&mut self, call: &Call, answer: Option<&str>) -> bool {
+        self.time += 1;
+        let error = answer.and_then(|answer| answer.strip_prefix('-'));
+        let outcome = match (answer, error.map(ErrorKind::of_answer)) {
+            (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => Outcome::Unknown,
+            (_, Some(kind)) if kind.is_refusal() => Outcome::Refused,
+            // While a cluster is still getting hash tags.
+            _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => Outcome::Refused,
+            (Some(answer), _) => Outcome::Answer(answer.to_owned()),
+        };
+        let operation = &mut self.groups[call.group][call.place];
+        (operation.answered, operation.outcome) = (self.time, outcome);
+        matches!(operation.outcome, Outcome::Answer(_))
+    }
+
+    /// Judges every group of which no key is `lost`.
+    ///
+    /// # Errors
+    /// The history of a group that has no order.
+    pub fn check(&self, is_lost: impl Fn(&str) -> bool) -> Result<(), String> {
+        for (group, operations) in self.groups.iter().enumerate() {
+            let matters = |operation: &&Operation| match operation.outcome {
+                Outcome::Refused => false,
+                Outcome::Unknown => !matches!(operation.command, Command::Get(_)),
+                Outcome::Answer(_) => true,
+            };
+            let operations: Vec<&Operation> = operations.iter().filter(matters).collect();
+            let names = Self::names(group);
+            let all: Vec<usize> = (0..operations.len()).collect();
+            if !names.iter().any(|name| is_lost(name))
+                && !has_order(&operations, &all, State::default(), &mut HashSet::new())
+            {
+                let lines = operations.iter().map(|operation| format!("\n  {operation:?}"));
+                return Err(format!(
+                    "{names:?} are not linearizable:{}",
+                    lines.collect::<String>()
+                ));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Whether the operations at the places `rest` can follow on this state.
+fn has_order(
+    operations: &[&Operation],
+    rest: &[usize],
+    state: State,
+    visited: &mut HashSet<(Vec<usize>, State)>,
+) -> bool {
+    let known = rest.iter().map(|place| operations[*place]);
+    let known = known.filter(|operation| operation.outcome != Outcome::Unknown);
+    let Some(deadline) = known.map(|operation| operation.answered).min() else { return true };
+    if !visited.insert((rest.to_vec(), state)) {
+        return false;
+    }
+    rest.iter().filter(|next| operations[**next].called < deadline).any(|next| {
+        let (Operation { command, outcome, .. }, mut state) = (operations[*next], state);
+        let answer = Outcome::Answer(command.apply(&mut state));
+        let rest: Vec<usize> = rest.iter().copied().filter(|place| place != next).collect();
+        (*outcome == answer || *outcome == Outcome::Unknown)
+            && has_order(operations, &rest, state, visited)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Judges commands of one group. Those in one slice overlap; `?` is a lost answer.
+    fn is_linearizable(rounds: &[&[(Command, &str)]]) -> bool {
+        let mut history = KeyGroups::default();
+        history.groups.push(Vec::new());
+        for round in rounds {
+            let calls: Vec<_> =
+                round.iter().map(|(command, _)| history.begin(0, *command)).collect();
+            for (call, (_, answer)) in calls.iter().zip(*round) {
+                history.answer(call, Some(*answer).filter(|answer| *answer != "?"));
+            }
+        }
+        history.check(|_| false).is_ok()
+    }
+
+    #[test]
+    fn exactly_one_of_two_renames_wins_and_the_value_survives() {
+        use Command::{Get, Rename, Set};
+        let twice = |second, found| {
+            let renames = [(Rename(2, 3), "OK"), (Rename(2, 3), second)];
+            is_linearizable(&[&[(Set(2, 7), "OK")], &renames, &[(Get(3), found)]])
+        };
+        assert!(twice("-ERR no such key", "7"));
+        assert!(!twice("-ERR no such key", "(nil)") && !twice("OK", "7"));
+    }
+
+    #[test]
+    fn a_failed_rename_has_happened_whole_or_not_at_all() {
+        use Command::{Get, Rename, Set};
+        let after = |answer, old, new| {
+            let before = [(Set(2, 7), "OK"), (Set(3, 8), "OK")];
+            is_linearizable(&[
+                &before,
+                &[(Rename(2, 3), answer)],
+                &[(Get(3), new)],
+                &[(Get(2), old)],
+            ])
+        };
+        assert!(after("?", "7", "8") && after("?", "(nil)", "7") && after("-TRYAGAIN", "7", "8"));
+        assert!(!after("?", "7", "7") && !after("?", "(nil)", "(nil)"));
+        assert!(!after("-TRYAGAIN", "(nil)", "7") && !after("-TRYAGAIN", "7", "(nil)"));
+    }
+
+    #[test]
+    fn half_a_transaction_is_noticed() {
+        use Command::{SetBoth, Swap};
+        let seen = |both| is_linearizable(&[&[(SetBoth(1, 2), "?")], &[(Swap, both)]]);
+        assert!(seen("[1 2]") && seen("[(nil) (nil)]") && !seen("[1 (nil)]"));
+    }
+}
