@@ -12,8 +12,10 @@ use serde::{Deserialize, Serialize};
 use super::limits::Limits;
 use crate::options::Durability;
 
-/// The version of the JSON form.
+/// The version of the JSON form of a cluster without a password.
 pub(super) const CLUSTER_FORMAT: u32 = 1;
+/// That of a cluster with one. Releases without passwords refuse it, instead of serving everyone.
+const PASSWORD_FORMAT: u32 = 2;
 
 /// The file's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -162,7 +164,7 @@ pub(super) enum ClusterFileError {
     )]
     Unreadable(String),
     #[error(
-        "it has format {0}, this version of ringkv reads format {CLUSTER_FORMAT}: \
+        "it has format {0}, this version of ringkv reads up to {PASSWORD_FORMAT}: \
          start the version that wrote it"
     )]
     UnknownFormat(u32),
@@ -184,7 +186,7 @@ impl ClusterFile {
             return Err(ClusterFileError::Unreadable("it is not as it was written".to_owned()));
         }
         let head: Head = serde_json::from_slice(json).map_err(unreadable)?;
-        if head.format != CLUSTER_FORMAT {
+        if ![CLUSTER_FORMAT, PASSWORD_FORMAT].contains(&head.format) {
             return Err(ClusterFileError::UnknownFormat(head.format));
         }
         let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
@@ -193,6 +195,12 @@ impl ClusterFile {
             return Err(ClusterFileError::Servers);
         }
         Ok(file)
+    }
+
+    /// The same cluster with this password file, or without one.
+    pub(super) fn with_password_file(self, password_file: Option<PathBuf>) -> Self {
+        let format = if password_file.is_some() { PASSWORD_FORMAT } else { CLUSTER_FORMAT };
+        Self { format, password_file, ..self }
     }
 
     /// The entry of that name, made where there is none.
@@ -322,6 +330,14 @@ mod tests {
     }
 
     #[test]
+    fn a_password_raises_the_format() {
+        let fixture = include_str!("../../fixtures/cluster-2.json");
+        let guarded = ClusterFile::example().with_password_file(Some("/etc/password".into()));
+        assert_eq!(ClusterFile::from_json(fixture.as_bytes()).as_ref(), Ok(&guarded));
+        assert_eq!(guarded.with_password_file(None), ClusterFile::example());
+    }
+
+    #[test]
     fn a_file_that_an_editor_saved_again_is_read() {
         let json = ring::seal(FIXTURE);
         let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
@@ -341,8 +357,8 @@ mod tests {
         assert!(matches!(damaged, Err(ClusterFileError::Unreadable(_))), "{damaged:?}");
         let unreadable = ClusterFile::from_json(b"{");
         assert!(matches!(unreadable, Err(ClusterFileError::Unreadable(_))), "{unreadable:?}");
-        let later = ClusterFile::from_json(br#"{"format": 2, "anything": 1}"#);
-        assert_eq!(later, Err(ClusterFileError::UnknownFormat(2)));
+        let later = ClusterFile::from_json(br#"{"format": 3, "anything": 1}"#);
+        assert_eq!(later, Err(ClusterFileError::UnknownFormat(3)));
         let mut twice = ClusterFile::example();
         twice.servers[1].name = "kv-0".into();
         let json = serde_json::to_vec(&twice).expect("serializable");

@@ -45,10 +45,11 @@ fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         copies: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
         limits: args.limits,
-        password_file: args.password_file.clone(),
+        password_file: None,
         wanted: first_names(args.nodes.unwrap_or(DEFAULT_NODES)),
         servers: Vec::new(),
     }
+    .with_password_file(args.password_file.clone())
 }
 
 fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
@@ -81,9 +82,9 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
         copies: args.copies.unwrap_or(stored.copies),
         no_leases: args.leases.map_or(stored.no_leases, |leases| !leases),
         limits: args.limits.or(stored.limits),
-        password_file: password_file.filter(|_| !args.no_password),
         ..stored
     };
+    let cluster = cluster.with_password_file(password_file.filter(|_| !args.no_password));
     Settings { cluster, new: false, notes }
 }
 
