@@ -18,6 +18,9 @@ use crate::store::engine::tables::Pass;
 const PAUSE_FACTOR: u32 = 50;
 /// The longest wait for the log, because the commit that holds it may be waiting for this thread.
 const MAX_LOG_WAIT: Duration = Duration::from_millis(100);
+/// One step may write this fraction of the free space. The replicas on a volume see the same
+/// deletions and collect at the same time, and clients' writes must not be refused because of that.
+const FREE_SPACE_SHARES: u64 = 12;
 /// Intervals without a collection after one that failed, or may have left garbage behind.
 const BACKOFF_INTERVALS: u32 = 12;
 
@@ -72,8 +75,7 @@ impl Collector {
         if self.journal.is_none_or(|journal| shared.oldest_memtable() < journal) {
             return Ok(false);
         }
-        // Half, so that clients' writes are not refused because of it.
-        let max_bytes = shared.reserve.free_bytes()? / 2;
+        let max_bytes = shared.reserve.free_bytes()? / FREE_SPACE_SHARES;
         if shared.tables.collect(pass, max_bytes)? {
             self.is_incremental = true;
         } else if self.is_incremental {
