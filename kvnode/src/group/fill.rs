@@ -67,11 +67,14 @@ impl Fill {
             let part_bytes = self.rate().and_then(|rate| usize::try_from(rate).ok());
             for part in bytes.chunks(part_bytes.unwrap_or(usize::MAX).max(1)) {
                 let piece = |bytes| Piece { path: path.clone(), bytes };
-                let turn = self.reserve(part.len());
+                let (rate, mut turn) = (self.rate(), self.reserve(part.len()));
                 while turn > Instant::now() + MAX_PAUSE {
                     sleep(MAX_PAUSE).await;
                     // Other transfers may use up the rate for longer than the receiver would wait.
                     send_piece(&mut link, piece(Bytes::new()), &mut n_unconfirmed).await?;
+                    if self.rate() != rate {
+                        turn = Instant::now();
+                    }
                 }
                 let wait = turn.saturating_duration_since(Instant::now());
                 if !wait.is_zero() {
