@@ -7,7 +7,7 @@ local libraries, internal, bound_functions, make_redis = ...
 
 local assert, error, select, tonumber, type = assert, error, select, tonumber, type
 local getmetatable, setmetatable, unpack, xpcall = getmetatable, setmetatable, unpack, xpcall
-local byte, concat, modf = string.byte, table.concat, math.modf
+local byte, match, concat, modf = string.byte, string.match, table.concat, math.modf
 local max_values, unsupported = internal.max_values, internal.unsupported
 local null = libraries.cjson.null
 
@@ -87,6 +87,8 @@ end
 local tuning = { setpause = 200, setstepmul = 200 }
 function offered.collectgarbage(...)
   local option, value = ...
+  -- Lua reads the option as a C string.
+  option = type(option) == 'string' and match(option, '^%Z*') or option
   if option == 'stop' or option == 'restart' then
     return 0
   elseif tuning[option] then

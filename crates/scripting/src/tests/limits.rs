@@ -272,3 +272,9 @@ fn the_deepest_values_fit_on_the_stack() {
     );
     assert_eq!(run(&text), ":1");
 }
+
+#[test]
+fn a_script_cannot_tune_the_collector_with_an_option_that_ends_in_nul() {
+    let script = r"collectgarbage('setstepmul\0', 7) return collectgarbage('setstepmul', 200)";
+    assert_eq!(run(script), run("return 7"), "it sees the stand-in for the setting");
+}
