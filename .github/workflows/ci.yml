@@ -26,7 +26,7 @@ jobs:
             ~/.cargo/git
             target
           key: ${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
-      - name: redis-cli and redis-benchmark, and callgrind for the budgets of instructions
-        run: sudo apt-get update && sudo apt-get install --yes redis-tools valgrind
+      - name: redis-server, redis-cli and redis-benchmark
+        run: sudo apt-get update && sudo apt-get install --yes redis-server redis-tools
       # The tests on Kubernetes run on kind: see e2e.yml.
       - run: cargo xtask test --ci

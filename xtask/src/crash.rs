@@ -1,5 +1,5 @@
 //! Shell. `cargo xtask crash`: the storage crash tests, on a release build. Flags go to the program
-//! `ringkv-crash`; without any it does what continuous integration does.
+//! `ringkv-crash`; without any it does what `cargo xtask test --full` does.
 
 use std::process::Command;
 
@@ -8,19 +8,20 @@ use stages::{Options, Report, packages, release};
 /// What is used, and the package of Debian that brings it.
 const TOOLS: [(&str, &str); 4] =
     [("strace", "strace"), ("mkfs.ext4", "e2fsprogs"), ("mount", "mount"), ("perl", "perl-base")];
-/// What a run without flags does.
-const SHARE: &str = "--kills 200 --power-losses 50 --damages 240 --flips 2000 --faults 240";
+/// What a run without flags does, and what continuous integration does.
+const FULL: &str = "--kills 200 --power-losses 50 --damages 240 --flips 2000 --faults 240";
+const SHORT: &str = "--kills 20 --power-losses 5 --damages 24 --flips 200 --faults 24 --seed 1";
 
 /// Runs a campaign of the given size.
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
-    let (mut report, options) = (Report::default(), Options::default());
+    let (mut report, options) = (Report::default(), Options::full());
     release::build(&mut report, options)?;
     tests(&mut report, options, flags)?;
     report.finish();
     Ok(())
 }
 
-/// The stages of a test run, on the release build that is there.
+/// The stages of a test run, on the build that is there.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     tests(report, options, &[])
 }
@@ -33,10 +34,10 @@ fn tests(report: &mut Report, options: Options, flags: &[String]) -> anyhow::Res
         }
         Ok(())
     })?;
-    let mut tests = Command::new(release::program("ringkv-crash"));
-    tests.args(flags).env("RINGKV_BIN", release::program("ringkv"));
+    let mut tests = Command::new(options.build().program("ringkv-crash"));
+    tests.args(flags).env("RINGKV_BIN", options.build().program("ringkv"));
     if flags.is_empty() {
-        tests.args(SHARE.split(' '));
+        tests.args(if options.full { FULL } else { SHORT }.split(' '));
     }
     if options.ci {
         tests.arg("--require-all");

@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context as _, ensure};
 use cluster::Image;
 use stages::processes::output_of;
-use stages::{Beside, Options, Report, cargo, release, root};
+use stages::{Build, Options, Report, cargo, release, root};
 
 /// The image as the chart names it, so that the README's commands find it.
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
@@ -27,35 +27,53 @@ const REQUIRED: &str = "RINGKV_REQUIRE_KUBERNETES";
 const THREADS: &str = "--test-threads=3";
 /// As in the Containerfile.
 const USER: &str = "65532:65532";
+/// The scenarios that continuous integration runs, by parts of their names.
+const MAIN_SCENARIOS: [&str; 7] = [
+    "the_readme_is_true",
+    "three_five_two_four",
+    "an_image_rolls",
+    "charts_are_clean",
+    "a_lost_volume_and_the_death_of_all_pods",
+    "drains_and_updates",
+    "machines_die",
+];
 
-/// Runs the tests whose names contain one of the words, or all of them.
+/// Runs the tests whose names contain one of the words, or all of them, on the release build.
 pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
-    let options = Options::default();
+    if !is_given() {
+        cluster::can_run()?;
+        release::build(&mut report, Options::full())?;
+    }
+    scenarios(report, Options::full(), words)
+}
+
+/// The part of a test run, on the build that is there.
+pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
+    let words = if options.full { Vec::new() } else { MAIN_SCENARIOS.map(str::to_owned).into() };
+    scenarios(Report::default(), options, &words)
+}
+
+fn scenarios(mut report: Report, options: Options, words: &[String]) -> anyhow::Result<()> {
     if is_given() {
         tests(&mut report, options, words, |_| ())?;
     } else {
-        cluster::can_run()?;
         on_test_cluster(&mut report, options, words)?;
     }
     report.finish();
     Ok(())
 }
 
-/// Starts all of them beside the stages of a larger run: mostly they wait. Says so where there is
-/// no cluster and none can be made.
-pub(crate) fn start_beside(report: &Report) -> anyhow::Result<Option<Beside>> {
+/// Whether there is a cluster, or one can be made. Says so if not, and fails if one is required.
+pub(crate) fn can_run() -> anyhow::Result<bool> {
     if !is_given()
         && let Err(reason) = cluster::can_run()
     {
         ensure!(env::var_os(REQUIRED).is_none(), "{REQUIRED} is set, but {reason}");
         println!("\nskipped: the tests on Kubernetes; KUBECONFIG is not set, and {reason}");
-        return Ok(None);
+        return Ok(false);
     }
-    // What they start has to answer in time; without root the others just have the same right.
-    let mut command = Command::new("nice");
-    command.args(["-n", "-10"]).arg(env::current_exe()?).arg("e2e");
-    report.start_beside("tests on Kubernetes", &mut command).map(Some)
+    Ok(true)
 }
 
 /// Whether somebody else has a cluster ready, with the images on it.
@@ -64,10 +82,9 @@ fn is_given() -> bool {
 }
 
 fn on_test_cluster(report: &mut Report, options: Options, words: &[String]) -> anyhow::Result<()> {
-    release::build(report, options)?;
     let mut archives = Vec::new();
     report.call("images", || {
-        archives = pack()?;
+        archives = pack(options.build())?;
         if words.iter().any(|word| word == LONG) {
             archives.push(pack_first_release()?);
         }
@@ -92,7 +109,7 @@ fn load(archives: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Packs the images; their archives.
-fn pack() -> anyhow::Result<Vec<PathBuf>> {
+fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
     let directory = root().join("target/images");
     std::fs::create_dir_all(&directory)
         .with_context(|| format!("cannot make {}", directory.display()))?;
@@ -100,7 +117,7 @@ fn pack() -> anyhow::Result<Vec<PathBuf>> {
     let mut archives = Vec::new();
     for (program, names) in images {
         let archive = directory.join(format!("{program}.tar"));
-        let image = Image { program: &release::program(program), file: program, user: USER };
+        let image = Image { program: &build.program(program), file: program, user: USER };
         image.pack(&names, &archive)?;
         archives.push(archive);
     }
@@ -152,7 +169,7 @@ fn tests(
         output_of(Command::new("sh").arg(script).current_dir(applications)).map(drop)
     })?;
     let (long, words): (Vec<_>, Vec<_>) = words.iter().partition(|word| *word == LONG);
-    let mut command = release::tests(options, &["--test", "kubernetes"]);
+    let mut command = options.build().tests(options, &["--test", "kubernetes"]);
     command.args(["--", "--nocapture", if long.is_empty() { THREADS } else { "--test-threads=1" }]);
     command.args(words).env(REQUIRED, "1");
     if !long.is_empty() {

@@ -12,9 +12,12 @@ use anyhow::{Context, ensure};
 use clap::Parser;
 use stages::{Options, Report, packages, release, root};
 
+/// The random commands of a short run.
+const SHORT_COMMANDS: u64 = 10_000;
+const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
 /// Programs, and the packages of Debian that have them.
 const PROGRAMS: [(&str, &str); 11] = [
-    ("redis-server", "redis-server"),
+    REDIS_SERVER,
     ("tclsh", "tcl"),
     ("/usr/share/doc/python3-venv/copyright", "python3-venv"),
     ("php", "php-cli"),
@@ -52,20 +55,23 @@ struct Choice {
 
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     let choice = Choice::parse_from(flags);
-    let (mut report, options) = (Report::default(), Options::default());
+    let (mut report, options) = (Report::default(), Options::full());
     release::build(&mut report, options)?;
     tests(&mut report, options, &choice)?;
     report.finish();
     Ok(())
 }
 
-/// The stages of a test run, on the release build that is there.
+/// The stages of a test run, on the build that is there. A short run only compares random commands
+/// and scripts with redis-server.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    tests(report, options, &Choice::default())
+    let short =
+        Choice { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
+    tests(report, options, &if options.full { Choice::default() } else { short })
 }
 
 fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Result<()> {
-    let mut command = release::tests(options, &["--test", "foreign"]);
+    let mut command = options.build().tests(options, &["--test", "foreign"]);
     report.call("what others have written for Redis", || provide(options, &mut command))?;
     command.args(["--", "--nocapture", "--test-threads=1"]).args(&choice.words);
     for (name, number) in
@@ -81,6 +87,10 @@ fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Resu
 
 /// Provides all parts, and tells the tests where they are.
 fn provide(options: Options, tests: &mut Command) -> anyhow::Result<()> {
+    if !options.full {
+        let provided = packages::provide(&[REDIS_SERVER], !options.no_install);
+        return provided.or_else(|why| options.skip("the comparison with redis-server", &why));
+    }
     match packages::provide(&PROGRAMS, !options.no_install) {
         Ok(()) => drop(tests.env("RINGKV_DEBIAN_APPLICATIONS", applications())),
         Err(why) => options.skip("what others have written for Redis, or a part of it", &why)?,

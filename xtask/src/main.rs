@@ -21,15 +21,18 @@ use stages::Options;
 /// A task: its name, what it does, and the function that takes the words after the name.
 type Task = (&'static str, &'static str, fn(&[String]) -> anyhow::Result<()>);
 
-const TEST: &str = "lints, unit and end-to-end tests; --quick: without the last; --no-install";
-const CI: &str = "the same and all that follows, with a locked lockfile and nothing skipped";
+const TEST: &str = "unit and end-to-end tests; --quick, --ci, --full, --no-install";
+const CI: &str = "the same as test --ci: also lints, and short runs of the tests under faults";
 
 /// Documentation that names another task is untidy.
 const TASKS: &[Task] = &[
     ("test", TEST, |flags| suite::run(Options::parse(flags)?)),
     ("ci", CI, |flags| suite::run(Options { ci: true, ..Options::parse(flags)? })),
-    ("faults", "crash, torture, foreign and operator-faults, after a ci", |flags| {
+    ("faults", "a part of ci: crash, torture, foreign and operator-faults", |flags| {
         suite::faults(Options::parse(flags)?)
+    }),
+    ("kubernetes", "a part of ci: the scenarios on Kubernetes", |flags| {
+        e2e::stages(Options::parse(flags)?)
     }),
     ("generate", "what is derived from the program: KvCluster, docs/cli.md", generate::run),
     ("tidy", "rules of this repository that no compiler checks", |_| tidy::run()),

@@ -14,10 +14,10 @@ const FAULTS: &str = "operator under faults";
 pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     cluster::can_run_without_nodes()?;
     let mut report = Report::default();
-    let options = Options::default();
+    let options = Options::full();
     release::build(&mut report, options)?;
     if words.is_empty() {
-        on_control_plane(&mut report, options, &share())?;
+        on_control_plane(&mut report, options, &share(options))?;
     } else {
         on_control_plane(&mut report, options, &[(FAULTS, words.to_vec())])?;
     }
@@ -25,10 +25,10 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The stages of a test run, on the release build that is there; says so where they cannot run.
+/// The stages of a test run, on the build that is there; says so where they cannot run.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     match cluster::can_run_without_nodes() {
-        Ok(()) => on_control_plane(report, options, &share()),
+        Ok(()) => on_control_plane(report, options, &share(options)),
         Err(reason) if options.ci => bail!("the operator cannot be tested under faults: {reason}"),
         Err(reason) => {
             println!("\nskipped: the operator under faults: {reason}");
@@ -37,9 +37,10 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     }
 }
 
-/// The short run, and the sweep.
-fn share() -> [(&'static str, Vec<String>); 2] {
-    [(FAULTS, Vec::new()), ("every field out and back", vec!["--sweep".to_owned()])]
+/// A part of the faults in three workflows, and in a full run the sweep.
+fn share(options: Options) -> Vec<(&'static str, Vec<String>)> {
+    let sweep = options.full.then(|| ("every field out and back", vec!["--sweep".to_owned()]));
+    [(FAULTS, Vec::new())].into_iter().chain(sweep).collect()
 }
 
 fn on_control_plane(
@@ -62,7 +63,7 @@ fn on_control_plane(
 }
 
 fn test(options: Options, plane: &ControlPlane) -> Command {
-    let mut command = release::tests(options, &["--test", "operator"]);
+    let mut command = options.build().tests(options, &["--test", "operator"]);
     command.arg("--").env("KUBECONFIG", plane.kubeconfig());
     command
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use clap::builder::PossibleValuesParser;
 use planted::Bug;
-use stages::{Options, Report, cargo, release};
+use stages::{Build, Options, Report, cargo, release};
 
 use cell::Outcome;
 
@@ -57,22 +57,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The unit tests of all crates, with the bugs to choose from: built once, with none and with each.
-pub(crate) fn unit_tests(options: Options) -> Command {
-    let mut command = cargo(options, "test");
-    command.args(["--workspace", "--exclude", "e2e"]).args(FEATURE);
-    command
-}
-
-/// The end-to-end tests of that build.
-pub(crate) fn end_to_end_tests(options: Options) -> Command {
-    let mut command = cargo(options, "test");
-    command.arg("--workspace").args(FEATURE).args(["--test", "main", "--", "--test-threads=2"]);
-    command.env("RINGKV_BIN", release::target_directory().join("debug/ringkv"));
-    command
-}
-
-/// The search of the model, likewise.
+/// Builds the search of the model, with the bugs to choose from.
 pub(crate) fn model(options: Options) -> Command {
     let mut command = cargo(options, "build");
     command.args(release::PACKAGES).args(["-p", "model", "--bin", "model"]).args(FEATURE);
@@ -81,8 +66,8 @@ pub(crate) fn model(options: Options) -> Command {
 }
 
 /// Fails where a program that was built for people asks for a planted bug.
-pub(crate) fn require_absence() -> anyhow::Result<()> {
-    let program = release::program("ringkv");
+pub(crate) fn require_absence(build: Build) -> anyhow::Result<()> {
+    let program = build.program("ringkv");
     let bytes =
         std::fs::read(&program).with_context(|| format!("cannot read {}", program.display()))?;
     let variable = planted::VARIABLE.as_bytes();

@@ -19,8 +19,10 @@ const JOBS: u64 = 2;
 const SEED_SECONDS: &str = "120";
 /// So many failures end a campaign.
 const MAX_FAILURES: usize = 5;
+/// What continuous integration runs.
+const SHORT: Campaign = Campaign { from: 1, seeds: 40, twice: 5 };
 
-/// Seeds of the simulation; without flags those of continuous integration
+/// Seeds of the simulation; without flags those of `cargo xtask test --full`
 #[derive(Clone, Copy, Debug, Parser)]
 #[command(bin_name = "cargo xtask simulate", no_binary_name = true)]
 struct Campaign {
@@ -45,7 +47,8 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
 /// The stage of `cargo xtask test`.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("build of the simulation", || build(options))?;
-    report.call("simulation", || play(Campaign::parse_from([""; 0])))
+    let campaign = if options.full { Campaign::parse_from([""; 0]) } else { SHORT };
+    report.call("simulation", || play(campaign))
 }
 
 fn sim() -> PathBuf {

@@ -1,9 +1,9 @@
-//! Shell. The stages of `cargo xtask test` and `cargo xtask ci`, in order.
+//! Shell. The stages of `cargo xtask test`, in order. docs/testing.md says what each flag adds.
 
 use std::env;
 use std::process::Command;
 
-use stages::{Beside, Options, Report, cargo, packages, release};
+use stages::{Beside, Build, Options, Report, cargo, packages, release};
 
 use crate::{
     crash, e2e, foreign, instructions, model, operator_faults, planted, simulation, tidy, torture,
@@ -11,29 +11,38 @@ use crate::{
 
 const REDIS_TOOLS: [(&str, &str); 2] =
     [("redis-cli", "redis-tools"), ("redis-benchmark", "redis-tools")];
+/// The end-to-end tests that take as long as all others together, by parts of their names.
+const UNDER_LOAD: [&str; 4] = [
+    "redis_clients_against",
+    "gets_hash_tags_under_load",
+    "rescaling_under_load",
+    "kills_without_rest",
+];
 /// The priority of what only computes, while others have to answer in time.
 const COMPUTING_NICE: i32 = 15;
 
-/// Runs what a change must pass before it is committed; in continuous integration the rest too.
-/// Stops at the first failure.
+/// Runs the stages that the options ask for. Stops at the first failure.
 pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
+    let goes_on = options.ci || options.full;
     report.run("formatting", cargo(options, "fmt").args(["--all", "--check"]))?;
     report.call("tidy", tidy::run)?;
-    report.run(
-        "lints",
-        cargo(options, "clippy").args(["--workspace", "--all-targets", "--", "-D", "warnings"]),
-    )?;
-    report.run("unit and property tests", planted::unit_tests(options).arg("--no-fail-fast"))?;
-    if options.quick {
-        println!("\nskipped: the end-to-end tests (--quick)");
-    } else {
+    if options.quick || goes_on {
+        let everything = ["--workspace", "--all-targets", "--test", "*", "--", "-D", "warnings"];
+        report.run("lints", cargo(options, "clippy").args(everything))?;
+    }
+    let tests = |which| Build::Test.tests(options, which);
+    report.run("build of the tests", &mut tests(&["--no-run", "--tests", "--test", "main"]))?;
+    report.run("unit and property tests", &mut tests(&["--tests", "--no-fail-fast"]))?;
+    if !options.quick {
         end_to_end(&mut report, options)?;
     }
-    if options.ci {
+    if goes_on {
         everything_else(&mut report, options)?;
     } else {
-        println!("\nleft to `cargo xtask ci`: Kubernetes, faults, the simulation and the model");
+        println!(
+            "\nnot run: lints, load, faults, Kubernetes and the simulation; see docs/testing.md"
+        );
     }
     report.finish();
     Ok(())
@@ -48,34 +57,67 @@ fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
         }
         Ok(())
     })?;
-    let mut tests = planted::end_to_end_tests(options);
-    if options.ci {
-        tests.env("RINGKV_REQUIRE_REDIS_TOOLS", "1");
-    }
-    report.run("end-to-end tests", &mut tests)
+    let skipped = UNDER_LOAD.iter().flat_map(|name| ["--skip", name]);
+    report.run("end-to-end tests", end_to_end_tests(Build::Test, options).args(skipped))
+}
+
+/// The test program is that of the unit tests, whichever build it runs.
+fn end_to_end_tests(build: Build, options: Options) -> Command {
+    let mut tests = Build::Test.tests(options, &["--test", "main", "--", "--test-threads=2"]);
+    tests.env("RINGKV_BIN", build.program("ringkv"));
+    tests.envs(options.ci.then_some(("RINGKV_REQUIRE_REDIS_TOOLS", "1")));
+    tests
 }
 
 /// What waits runs beside what computes.
 fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> {
-    release::build(report, options)?;
-    report.call("no planted bug in it", planted::require_absence)?;
-    let mut waiting: Vec<Beside> = e2e::start_beside(report)?.into_iter().collect();
-    let mut faults = Command::new(env::current_exe()?);
-    waiting.push(report.start_beside("tests under faults", faults.args(["faults", "--ci"]))?);
+    if options.full {
+        release::build(report, options)?;
+    } else {
+        let quick = ["--profile", "quick", "--no-default-features", "--features", "kubernetes"];
+        report.run("quick build", cargo(options, "build").args(quick))?;
+    }
+    report.call("no planted bug in it", || planted::require_absence(options.build()))?;
+    let mut under_load = end_to_end_tests(options.build(), options);
+    report.run("end-to-end tests under load", under_load.args(UNDER_LOAD))?;
+    // Built now, because cargo lets only one command use a target directory at a time.
+    let suites = ["--no-run", "--test", "kubernetes", "--test", "foreign", "--test", "operator"];
+    report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
+    let mut waiting: Vec<Beside> = Vec::new();
+    if e2e::can_run()? {
+        // What they start has to answer in time; without root the others just have the same right.
+        let mut nice = Command::new("nice");
+        nice.args(["-n", "-10"]).arg(env::current_exe()?);
+        waiting.push(
+            report.start_beside("tests on Kubernetes", &mut part(nice, "kubernetes", options))?,
+        );
+    }
+    let mut faults = part(Command::new(env::current_exe()?), "faults", options);
+    waiting.push(report.start_beside("tests under faults", &mut faults)?);
     // Refused where somebody has made it lower already.
     let _ = rustix::process::setpriority_process(None, COMPUTING_NICE);
     simulation::stages(report, options)?;
-    model::stages(report, options)?;
-    planted::stages(report)?;
-    instructions::stages(report, options)?;
+    if options.full {
+        model::stages(report, options)?;
+        planted::stages(report)?;
+        instructions::stages(report, options)?;
+    }
     waiting.into_iter().try_for_each(|stage| report.wait_for(stage))
 }
 
-/// The tests of the release build, which is there, under faults.
+/// Has a command of this program run a task with the same options.
+fn part(mut command: Command, task: &str, options: Options) -> Command {
+    let flags =
+        [("--ci", options.ci), ("--full", options.full), ("--no-install", options.no_install)];
+    command.arg(task).args(flags.iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag));
+    command
+}
+
+/// The tests under faults, on the build that is there.
 pub(crate) fn faults(options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     crash::stages(&mut report, options)?;
-    torture::stages(&mut report)?;
+    torture::stages(&mut report, options)?;
     foreign::stages(&mut report, options)?;
     operator_faults::stages(&mut report, options)?;
     report.finish();

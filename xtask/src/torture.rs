@@ -3,7 +3,7 @@
 
 use std::process::Command;
 
-use stages::{Options, Report, release};
+use stages::{Build, Options, Report, release};
 
 /// The arguments of each cell.
 const CELLS: [&str; 11] = [
@@ -19,26 +19,29 @@ const CELLS: [&str; 11] = [
     "--nemesis kill,pause,partition --copies 3 --in-memory --failovers 20",
     "--nemesis stop --copies 3 --in-memory --failovers 10",
 ];
+/// The places of the cells that continuous integration runs: all with changes of size.
+const SHORT_CELLS: [usize; 3] = [5, 7, 8];
 /// How long a round of such a cell goes on at the least.
 const CELL_SECONDS: &str = "8";
 
 /// A campaign with these arguments of `ringkv-torture`.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
-    release::build(&mut report, Options::default())?;
+    release::build(&mut report, Options::full())?;
     if arguments.is_empty() {
-        stages(&mut report)?;
+        stages(&mut report, Options::full())?;
     } else {
-        report.run("torture", torture().args(arguments))?;
+        report.run("torture", torture(Build::Release).args(arguments))?;
     }
     report.finish();
     Ok(())
 }
 
-/// The stages of a test run, on the release build that is there: each cell.
-pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
-    for (index, cell) in CELLS.iter().enumerate() {
-        let mut command = torture();
+/// The stages of a test run, on the build that is there.
+pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
+    let is_chosen = |(index, _): &(usize, _)| options.full || SHORT_CELLS.contains(index);
+    for (index, cell) in CELLS.iter().enumerate().filter(is_chosen) {
+        let mut command = torture(options.build());
         let seed = (index + 1).to_string();
         command.args(["--rounds", "1", "--no-calm", "--round-seconds", CELL_SECONDS]);
         command.args(["--seed", &seed]).args(cell.split(' '));
@@ -47,8 +50,8 @@ pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn torture() -> Command {
-    let mut command = Command::new(release::program("ringkv-torture"));
-    command.env("RINGKV_BIN", release::program("ringkv"));
+fn torture(build: Build) -> Command {
+    let mut command = Command::new(build.program("ringkv-torture"));
+    command.env("RINGKV_BIN", build.program("ringkv"));
     command
 }

@@ -1,4 +1,4 @@
-//! Shell. Packs one static program into a container image, without any tool for images.
+//! Shell. Packs one program into a container image, without any tool for images.
 
 use std::fs;
 use std::path::Path;
@@ -30,7 +30,12 @@ impl Image<'_> {
         fs::copy(self.program, root.join(self.file))
             .with_context(|| format!("cannot copy {}", self.program.display()))?;
         let layer = directory.join("layer.tar");
-        tar(&layer, &root, &[self.file])?;
+        for library in libraries(self.program) {
+            let copy = root.join(library.trim_start_matches('/'));
+            fs::create_dir_all(copy.parent().unwrap_or(&root))?;
+            fs::copy(&library, copy).with_context(|| format!("cannot copy {library}"))?;
+        }
+        tar(&layer, &root, &["."])?;
         let digest = run("sha256sum", &[&layer.display().to_string()])?;
         let digest = digest.split_ascii_whitespace().next().context("sha256sum printed nothing")?;
         let write = |file: &str, text: String| {
@@ -53,11 +58,17 @@ impl Image<'_> {
     }
 }
 
+/// The paths of the shared libraries that a program loads. `ldd` may fail for a static one.
+fn libraries(program: &Path) -> Vec<String> {
+    let listed = run("ldd", &[&program.display().to_string()]).unwrap_or_default();
+    listed.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect()
+}
+
 fn tar(archive: &Path, directory: &Path, files: &[&str]) -> anyhow::Result<()> {
     let mut arguments = vec!["--create".to_owned(), "--file".to_owned()];
     arguments.extend([archive.display().to_string(), "--directory".to_owned()]);
     arguments.push(directory.display().to_string());
-    arguments.extend(["--owner=0".to_owned(), "--group=0".to_owned()]);
+    arguments.extend(["--owner=0".to_owned(), "--group=0".to_owned(), "--mode=a+rX".to_owned()]);
     arguments.extend(files.iter().map(|file| (*file).to_owned()));
     run("tar", &arguments).map(drop)
 }

@@ -1,5 +1,6 @@
 //! Shell. What the tasks of this repository are made of: stages, builds, and packages of Debian.
 
+mod build;
 pub mod packages;
 pub mod processes;
 pub mod release;
@@ -8,6 +9,7 @@ mod report;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+pub use build::Build;
 pub use report::{Beside, Report, end_of_log};
 
 /// How variables begin that cargo sets for a package that it runs.
@@ -16,12 +18,14 @@ const OF_PACKAGE: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 /// What to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
-    /// Leave the end-to-end tests out.
+    /// Run the lints instead of the end-to-end tests.
     pub quick: bool,
     /// Install no system package.
     pub no_install: bool,
-    /// As in continuous integration: a locked lockfile, no skipped test, a short fuzz run.
+    /// As in continuous integration: more stages, a locked lockfile, and no skipped test.
     pub ci: bool,
+    /// Every test at its full size, on the release build.
+    pub full: bool,
 }
 
 impl Options {
@@ -36,10 +40,25 @@ impl Options {
                 "--quick" => options.quick = true,
                 "--no-install" => options.no_install = true,
                 "--ci" => options.ci = true,
-                _ => anyhow::bail!("unknown flag {flag}; known: --quick, --no-install"),
+                "--full" => options.full = true,
+                _ => {
+                    anyhow::bail!("unknown flag {flag}; known: --quick, --ci, --full, --no-install")
+                }
             }
         }
         Ok(options)
+    }
+
+    /// The options of a task that runs one suite by itself, at its full size.
+    #[must_use]
+    pub fn full() -> Self {
+        Self { full: true, ..Self::default() }
+    }
+
+    /// The build for the tests under load, under faults and on Kubernetes.
+    #[must_use]
+    pub const fn build(self) -> Build {
+        if self.full { Build::Release } else { Build::Quick }
     }
 
     /// Says that something is left out.

@@ -1,4 +1,4 @@
-//! Shell. The release build that the end-to-end tests run: static where it can be, so that one
+//! Shell. The release build that the long tests run: static where it can be, so that one
 //! build serves the tests on this machine and the images for Kubernetes. And the build that is
 //! shipped, which takes longer, for measurements.
 
@@ -39,14 +39,6 @@ pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
             Ok(program_of(SHIPPED, "ringkv"))
         }
     }
-}
-
-/// A run of tests of [`PACKAGES`] on the release build; what they are told follows.
-pub fn tests(options: Options, which: &[&str]) -> Command {
-    let mut command = cargo(options, "test");
-    release(command.args(PACKAGES).args(which));
-    command.env("RINGKV_BIN", program("ringkv"));
-    command
 }
 
 /// Adds the flags of a release build to a command of cargo.

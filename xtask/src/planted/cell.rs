@@ -12,10 +12,10 @@ use anyhow::{Context, ensure};
 use planted::{Bug, VARIABLE};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
-use stages::{Options, release, root};
+use stages::{Build, Options, release, root};
 
+use super::model;
 use super::tiers::Tier;
-use super::{model, unit_tests};
 
 /// When a tier counts as stuck. Most take seconds, and minutes on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
@@ -51,7 +51,7 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
         run_to_end(&mut model(Options::default()))?;
         return Ok(vec![release::program(directory)]);
     }
-    let mut command = unit_tests(Options::default());
+    let mut command = Build::Test.tests(Options::default(), &["--tests"]);
     command.args(["--no-run", "--message-format", "json"]);
     let messages = run_to_end(&mut command)?;
     let programs = messages.lines().filter_map(|line| test_program(line, directory));

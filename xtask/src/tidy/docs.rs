@@ -14,7 +14,8 @@ pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
                 findings.add(file, number, format!("no task `cargo xtask {task}`"));
             }
         }
-        let calls = ["cargo run --release -- ", "$ ringkv ", "`ringkv "];
+        let calls =
+            ["cargo run --release -- ", "--no-default-features -- ", "$ ringkv ", "`ringkv "];
         for name in calls.iter().flat_map(|call| words_after(line, call)) {
             if !name.is_empty() && !has_subcommand(files, name) {
                 findings.add(file, number, format!("the binary has no command `{name}`"));
