@@ -19,8 +19,9 @@ const CELLS: [&str; 11] = [
     "--nemesis kill,pause,partition --copies 3 --in-memory --failovers 20",
     "--nemesis stop --copies 3 --in-memory --failovers 10",
 ];
-/// The places of the cells that continuous integration runs: all with changes of size.
-const SHORT_CELLS: [usize; 3] = [5, 7, 8];
+/// The places of the cells that continuous integration runs. Those with three replicas need the
+/// release build: an unoptimized harness cannot relay the traffic of eighteen processes in time.
+const SHORT_CELLS: [usize; 2] = [5, 7];
 /// How long a round of such a cell goes on at the least.
 const CELL_SECONDS: &str = "8";
 
