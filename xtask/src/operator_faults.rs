@@ -8,6 +8,15 @@ use cluster::ControlPlane;
 use stages::{Options, Report, release, root};
 
 const FAULTS: &str = "operator under faults";
+/// What continuous integration runs.
+const SHORT_CASES: [&str; 6] = [
+    "create/crash-before.5",
+    "create/conflict.20",
+    "3-to-5/crash-before.3",
+    "3-to-5/conflict.10",
+    "5-to-3/crash-before.8",
+    "5-to-3/conflict.15",
+];
 
 /// Runs the cases, workflows or the sweep that the words name; the words are those of the test.
 /// Without any, the short run and the sweep.
@@ -37,10 +46,12 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     }
 }
 
-/// A part of the faults in three workflows, and in a full run the sweep.
+/// In a full run a part of the faults in three workflows, and the sweep; else a few cases.
 fn share(options: Options) -> Vec<(&'static str, Vec<String>)> {
-    let sweep = options.full.then(|| ("every field out and back", vec!["--sweep".to_owned()]));
-    [(FAULTS, Vec::new())].into_iter().chain(sweep).collect()
+    if !options.full {
+        return vec![(FAULTS, SHORT_CASES.map(str::to_owned).into())];
+    }
+    vec![(FAULTS, Vec::new()), ("every field out and back", vec!["--sweep".to_owned()])]
 }
 
 fn on_control_plane(
