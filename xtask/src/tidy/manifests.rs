@@ -63,7 +63,7 @@ fn is_for_tests(file: &File, line: &str) -> bool {
 fn check_planted(file: &File, findings: &mut Findings) {
     let may_plant = PLANTERS.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
-    let is_own = file.path == "testing/planted/Cargo.toml";
+    let is_own = file.path == "crates/planted/Cargo.toml";
     for (index, line) in file.text.lines().enumerate() {
         let asks = line.contains(PLANTED_FEATURE) && !may_plant;
         let enables = is_manifest

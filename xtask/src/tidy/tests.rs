@@ -95,8 +95,8 @@ fn planted_bugs_are_in_no_build() {
     let features = "planted = { workspace = true, features = [\"planted\"] }";
     expect("router/Cargo.toml", &manifest(features), asks);
     let own = |features: &str| format!("[lints]\nworkspace = true\n\n[features]\n{features}\n");
-    expect("testing/planted/Cargo.toml", &own("planted = []"), None);
-    expect("testing/planted/Cargo.toml", &own("default = [\"planted\"]\nplanted = []"), asks);
+    expect("crates/planted/Cargo.toml", &own("planted = []"), None);
+    expect("crates/planted/Cargo.toml", &own("default = [\"planted\"]\nplanted = []"), asks);
     let build = concat!("RUN cargo build --features planted/", "planted\n");
     expect("Containerfile", build, asks);
     expect(".ci/run", build, asks);
