@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use clap::Args;
-use node_api::Accepted;
 use rebalance::LastCopy;
+use shard_api::Accepted;
 use shell::clock::{Clock as _, SystemClock};
 
 use crate::bars::Console;

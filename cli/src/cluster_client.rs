@@ -5,10 +5,10 @@ use std::time::Duration;
 use anyhow::Context;
 use axum::http::{Method, Response, Uri};
 use bytes::Bytes;
-use node_api::{HttpClient, HttpError, Problem, Secret};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use shard_api::{HttpClient, HttpError, Problem, Secret};
 
 use crate::cluster_api::WholeStatus;
 use crate::failure::Failure;

@@ -1,8 +1,8 @@
 //! Shell. `ringkv copies`: changes how many copies each server has, and shows that to its end.
 
 use clap::Args;
-use node_api::Accepted;
 use rebalance::Status;
+use shard_api::Accepted;
 
 use crate::bars::Console;
 use crate::cluster_api::CopiesOfEach;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use node_api::Standing;
 use rebalance::{Copies, Status};
+use shard_api::Standing;
 
 /// Filling is told in steps of so many percent.
 const PERCENT_STEP: u8 = 10;

@@ -2,9 +2,9 @@
 //! the change to its end.
 
 use clap::Args;
-use node_api::Accepted;
 use rebalance::Status;
 use serde_json::json;
+use shard_api::Accepted;
 
 use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use clap::{Args, ValueEnum};
 #[cfg(feature = "kubernetes")]
 pub(crate) use crd::api::ClusterName;
-use node_api::{Secret, SecretFile};
 use ring::Placement;
 use serde::{Deserialize, Serialize};
+use shard_api::{Secret, SecretFile};
 
 #[cfg(not(feature = "kubernetes"))]
 pub(crate) use crate::absent::ClusterName;

@@ -1,5 +1,5 @@
 //! Shell. The HTTP side of a node: health, readiness, metrics, and the administration API of
-//! `node_api`.
+//! `shard_api`.
 
 mod answer;
 mod copy;
@@ -18,9 +18,11 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use handoff::Refusal;
-use node_api::{Accepted, Change, CountRequest, Counted, NodeState, Secret, TagAnswer, TagRequest};
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
+use shard_api::{
+    Accepted, Change, CountRequest, Counted, NodeState, Secret, TagAnswer, TagRequest,
+};
 use shell::drain::DrainToken;
 use shell::net::TcpListener;
 use tokio::sync::oneshot;
@@ -40,7 +42,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// remembers servers that are gone for ever.
 const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
 /// The longest body with keys: as the longest answer, which is where they come from.
-const MAX_KEYS_BODY_BYTES: usize = node_api::MAX_ANSWER_BYTES;
+const MAX_KEYS_BODY_BYTES: usize = shard_api::MAX_ANSWER_BYTES;
 
 pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PATHS: &str = "see GET /healthz, /readyz, /metrics and /admin/v1/state";
@@ -65,7 +67,7 @@ pub(crate) async fn serve(
     token: Option<Secret>,
     drain: DrainToken,
 ) {
-    node_api::serve(listener, routes(api, more, token), drain).await;
+    shard_api::serve(listener, routes(api, more, token), drain).await;
 }
 
 /// Has these paths ask for the token, if there is one.
@@ -107,7 +109,7 @@ fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
 
 async fn check_token(State(token): State<Secret>, request: Request, next: Next) -> Response {
     let given = request.headers().get(header::AUTHORIZATION).map(HeaderValue::as_bytes);
-    if given.and_then(node_api::bearer).is_some_and(|given| token.is(given)) {
+    if given.and_then(shard_api::bearer).is_some_and(|given| token.is(given)) {
         return next.run(request).await;
     }
     let detail = "administration takes the header authorization: Bearer <token>, with the token in \
@@ -150,7 +152,7 @@ async fn ring_document(State(api): State<Api>) -> Result<Json<RingDocument>, Ref
 /// Answers when the change is durable. It goes on when whoever asked has gone.
 async fn change(
     State(api): State<Api>,
-    Body(request): Body<node_api::Request>,
+    Body(request): Body<shard_api::Request>,
 ) -> Result<Json<Accepted>, Refused> {
     if let Change::Ring(document) = &request.change
         && let Err(error) = document.validate()

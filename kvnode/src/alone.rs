@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 use std::time::Duration;
 
-use copies::{ServerCopy, TICK};
+use consensus::{ServerCopy, TICK};
 
 use crate::run_error::RunError;
 use crate::store::{CopyDisk, OpenError, StoreConfig, ends_process};

@@ -4,8 +4,8 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use node_api::ServerAddresses;
 use prometheus_client::registry::Registry;
+use shard_api::ServerAddresses;
 use shell::drain::{self, Drain};
 use shell::net::{Listening, Sharing};
 use tokio::runtime::{Builder, Runtime};

@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use handoff::Decisions;
-use node_api::Peers;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
+use shard_api::Peers;
 use shell::clock::{Clock, SystemClock};
 use shell::drain::{self, DrainToken};
 use shell::net::{Listening, TcpListener};

@@ -26,12 +26,12 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use handoff::{ClusterId, Server};
-use node_api::router_protocol::{Refusal, next_reply, parse_in, parse_range, parse_watch};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Facts, ScriptTexts, SlowLog, Unlisted, answer_about_server};
 use ring::RangeSet;
+use shard_api::router_protocol::{Refusal, next_reply, parse_in, parse_range, parse_watch};
 use tokio::sync::watch;
 
 pub(crate) use capture::{CaptureQueue, Captured};

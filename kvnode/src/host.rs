@@ -13,7 +13,7 @@ mod volume;
 use std::io;
 
 use crd::api::ClusterName;
-use node_api::{CopyPorts, CopyWish, HostTask, HostedCopy};
+use shard_api::{CopyPorts, CopyWish, HostTask, HostedCopy};
 use shell::signal::Shutdown;
 use tokio_util::sync::CancellationToken;
 

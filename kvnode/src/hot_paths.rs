@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use handoff::{ClusterId, Incarnation, Server};
-use node_api::Claim;
 use prometheus_client::registry::Registry;
 use resp::redis::{Facts, Reply};
 use resp::{Command, Protocol};
 use ring::{HashTags, Point, RangeMap, RingRange};
+use shard_api::Claim;
 use shell::clock::Clock;
 use tokio::sync::oneshot;
 

@@ -33,9 +33,9 @@ mod upkeep;
 pub use app::{Listeners, run_beside_others};
 pub use config::{Addresses, Config, CopiesConfig};
 pub use group::{discard_copy, found_group};
-pub use node_api::Access;
 pub use ownership::RingSource;
 pub use run_error::RunError;
+pub use shard_api::Access;
 pub use transfer::{HandoffLimits, Rests};
 
 /// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the

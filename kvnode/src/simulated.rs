@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use handoff::Decisions;
 use handoff::invariants::{Records, Stored};
-use node_api::{Claim, NodeView};
 use ring::{RangeSet, RingRange};
+use shard_api::{Claim, NodeView};
 use shell::clock::Clock;
 use shell::simulation;
 use tokio::sync::{oneshot, watch};

@@ -19,8 +19,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::{Handoff, HandoffId, Side};
-use node_api::{Peers, Secret};
 use parking_lot::Mutex;
+use shard_api::{Peers, Secret};
 use shell::drain::DrainToken;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_api::Count;
-use node_api::router_protocol::{Replication, Stored};
 use resp::redis::DATABASES;
 use ring::RangeSet;
+use shard_api::Count;
+use shard_api::router_protocol::{Replication, Stored};
 use shell::drain::{Drain, DrainToken};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;

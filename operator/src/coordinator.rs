@@ -6,9 +6,9 @@ use std::time::Duration;
 use handoff::ClusterId;
 use kube::Client;
 use kube::runtime::reflector::ObjectRef;
-use node_api::{Secret, ServerAddresses};
 use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
 use ring::RingDocument;
+use shard_api::{Secret, ServerAddresses};
 use tokio::sync::{mpsc, watch};
 
 use crate::ring_store::ResourceRingStore;

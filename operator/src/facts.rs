@@ -10,7 +10,7 @@ use crd::names::{CLUSTER_ID_LABEL, Component, NODE_HTTP_PORT, NODE_PEER_PORT, NO
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod, PodStatus};
 use kube::ResourceExt;
-use node_api::ServerAddresses;
+use shard_api::ServerAddresses;
 
 pub(crate) use self::copies::{CopyFacts, GroupFacts};
 pub(crate) use self::machines::{Health, MachineFacts, ZONE};

@@ -9,9 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use handoff::{Incarnation, Server};
-use node_api::{HostedCopy, Hosts, ServerAddresses};
 use rebalance::{CopyGroup, CopyPolicy, Site};
 use ring::RingDocument;
+use shard_api::{HostedCopy, Hosts, ServerAddresses};
 
 use crate::facts::{CopyFacts, Facts, GroupFacts};
 use crate::validate::ValidCluster;

@@ -9,8 +9,8 @@ use crd::{AcceptedLoss, KvCluster, KvClusterStatus};
 use handoff::Server;
 use kube::Resource as _;
 use kube::runtime::controller::Action;
-use node_api::{Secret, ServerAddresses};
 use rebalance::{Coordinator, Rebalance};
+use shard_api::{Secret, ServerAddresses};
 use shell::clock::since_boot;
 
 use crate::apply::apply;

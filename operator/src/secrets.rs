@@ -5,7 +5,7 @@ use k8s_openapi::api::core::v1::Secret as SecretObject;
 use kube::api::{Api, PostParams};
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Error, ResourceExt};
-use node_api::Secret;
+use shard_api::Secret;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::build::{PASSWORD, TOKEN, secret};

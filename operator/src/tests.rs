@@ -3,10 +3,10 @@
 use http::{Request, Response};
 use kube::Client;
 use kube::client::Body;
-use node_api::Standing;
 use rebalance::{ClusterState, Copies, ServerRole, ServerStatus, Status};
 use ring::{Placement, RingDocument};
 use serde_json::{Value, json};
+use shard_api::Standing;
 
 use crate::facts::{ClaimFacts, Facts, GroupFacts, MachineFacts, PodFacts, SetFacts, VolumeFacts};
 use crate::validate::ValidCluster;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use axum::http::Uri;
-use node_api::NodeClient;
+use shard_api::NodeClient;
 use shell::budget::Budget;
 use shell::clock::{Clock, SystemClock};
 use shell::drain::{self, Drain, DrainToken};

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri};
-use node_api::router_protocol::Refusal;
-use node_api::{Membership, NodeView};
 use serde::Deserialize;
+use shard_api::router_protocol::Refusal;
+use shard_api::{Membership, NodeView};
 
 use crate::http::conditions::Conditions;
 use crate::http::kv::{key, ttl_ms};

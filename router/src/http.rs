@@ -12,8 +12,8 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
-use node_api::Problem;
 use resp::Command;
+use shard_api::Problem;
 use shell::drain::DrainToken;
 use shell::net::{Listening, TcpListener};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -134,7 +134,7 @@ pub(crate) async fn serve(
         .with_state(api);
     let over = drain.clone();
     tokio::select! {
-        () = node_api::serve_writes(listener, routes, drain) => Ok(()),
+        () = shard_api::serve_writes(listener, routes, drain) => Ok(()),
         () = async { over.signaled().await; tokio::time::sleep(drain_wait).await } => {
             tracing::warn!("some HTTP requests were not answered in time");
             Ok(())

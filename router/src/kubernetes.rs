@@ -12,7 +12,7 @@ use kube::core::DynamicObject;
 use kube::runtime::WatchStreamExt as _;
 use kube::runtime::watcher::{self, Event, watcher};
 use kube::{Api, Client};
-use node_api::{Membership, Secret};
+use shard_api::{Membership, Secret};
 use tokio::sync::watch;
 
 mod advice;

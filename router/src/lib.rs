@@ -42,4 +42,4 @@ mod walk;
 pub use app::{Router, run, run_beside_others};
 pub use config::{Config, Source};
 pub use metrics::WritePause;
-pub use node_api::Access;
+pub use shard_api::Access;

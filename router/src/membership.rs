@@ -1,6 +1,6 @@
 //! Shell. Where the router learns which servers there are.
 
-use node_api::{Membership, NodeClient};
+use shard_api::{Membership, NodeClient};
 
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::KubernetesSource;

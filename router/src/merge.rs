@@ -2,11 +2,11 @@
 //! server, and its answers merged in the order of the keys.
 
 use bytes::Bytes;
-use node_api::router_protocol::{exec, first_key};
 use resp::commands::{CommandSpec, Keys, Kind, Spread};
 use resp::redis::{Reply, Session, Transaction, Watched};
 use resp::{Command, Value};
 use ring::{KeyHash, Point};
+use shard_api::router_protocol::{exec, first_key};
 
 use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
 

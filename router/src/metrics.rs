@@ -5,7 +5,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use node_api::router_protocol::Refusal;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -13,6 +12,7 @@ use prometheus_client::metrics::histogram::Histogram as Buckets;
 use prometheus_client::registry::{Registry, Unit};
 use resp::redis::SlowLog;
 use serde::{Deserialize, Serialize};
+use shard_api::router_protocol::Refusal;
 use shell::budget::Budget;
 use shell::rng::{OsRng, Rng as _};
 

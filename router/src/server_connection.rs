@@ -4,9 +4,9 @@ use std::io;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use node_api::Secret;
-use node_api::router_protocol::{Hello, Welcome};
 use resp::{Command, Limits, ReplyDecoder};
+use shard_api::Secret;
+use shard_api::router_protocol::{Hello, Welcome};
 use shell::net::{Stream, connect_near};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 

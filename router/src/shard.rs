@@ -215,7 +215,7 @@ impl Shard {
             followers: table.replication.followers,
             quorum_followers: table.replication.quorum_followers,
             sampler: *self.sampler.borrow(),
-            process_usage: Some(node_api::process_usage),
+            process_usage: Some(shard_api::process_usage),
             own: vec![("server", server), ("stats", stats), ("cluster", cluster)],
             ..Facts::default()
         }

@@ -8,10 +8,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use handoff::{Epoch, Incarnation};
-use node_api::router_protocol::{Lookups, Replication, Stored};
-use node_api::{Membership, NodeView};
 use renaming::Rename;
 use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
+use shard_api::router_protocol::{Lookups, Replication, Stored};
+use shard_api::{Membership, NodeView};
 
 /// A server's place in [`Table::nodes`].
 pub(crate) type NodeIndex = u32;
@@ -81,7 +81,7 @@ impl Table {
     /// that is in no ring and serves nothing is left alone: it has only begun, or is about to end.
     pub(crate) fn build(membership: &Membership, views: &BTreeMap<String, NodeView>) -> Self {
         let document = &membership.document;
-        let node = |(name, addresses): (&String, &node_api::ServerAddresses)| {
+        let node = |(name, addresses): (&String, &shard_api::ServerAddresses)| {
             let of_document = document.listed().find(|member| member.name == *name);
             let of_document = of_document.and_then(|member| member.incarnation.parse().ok());
             let of_view = views.get(name).map(|view| view.server.incarnation);

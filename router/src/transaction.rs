@@ -1,10 +1,10 @@
 //! Pure. Where EXEC carries out a transaction.
 
-use node_api::router_protocol::exec;
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Transaction, how_to_join_keys};
 use resp::{Command, is_keyword};
 use ring::{HashTags, KeyHash, Point};
+use shard_api::router_protocol::exec;
 
 use crate::client::Work;
 use crate::merge::Gather;

@@ -10,10 +10,10 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_api::router_protocol::{BYE, Refusal};
 use resp::ReplyDecoder;
 use resp::redis::SLOW;
 use ring::{Point, RingRange};
+use shard_api::router_protocol::{BYE, Refusal};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::client::{Client, Outcome};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use node_api::router_protocol::Refusal;
+use shard_api::router_protocol::Refusal;
 
 /// Why a command waits. Nothing of it was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use node_api::router_protocol::{self, ALL_DATABASES, parse_piece_reply};
 use resp::redis::{ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, Value};
 use ring::{Point, RingRange};
+use shard_api::router_protocol::{self, ALL_DATABASES, parse_piece_reply};
 
 use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
 

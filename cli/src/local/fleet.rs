@@ -11,8 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use node_api::ServerAddresses;
 use rebalance::CopyGroup;
+use shard_api::ServerAddresses;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{Notify, watch};
 use tokio_util::task::AbortOnDropHandle;

@@ -12,10 +12,10 @@ use axum::http::{StatusCode, header};
 use axum::middleware::{Next, from_fn, from_fn_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use node_api::{Accepted, Membership, Problem, Secret};
 use rebalance::{Change, ChangeError, Coordinator, Preview, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use shard_api::{Accepted, Membership, Problem, Secret};
 
 use super::MAX_SERVERS;
 use super::cluster_file::{check_hosts, check_name};
@@ -73,7 +73,7 @@ async fn check_token(
     next: Next,
 ) -> Response {
     let header = request.headers().get(header::AUTHORIZATION);
-    let given = header.and_then(|value| node_api::bearer(value.as_bytes()));
+    let given = header.and_then(|value| shard_api::bearer(value.as_bytes()));
     if token.is_none_or(|token| given.is_some_and(|given| token.is(given))) {
         return next.run(request).await;
     }
@@ -83,7 +83,7 @@ async fn check_token(
 }
 
 async fn check_origin(request: Request, next: Next) -> Result<Response, Refusal> {
-    node_api::check_origin(request.method(), request.uri(), request.headers()).map_err(Refusal)?;
+    shard_api::check_origin(request.method(), request.uri(), request.headers()).map_err(Refusal)?;
     Ok(next.run(request).await)
 }
 

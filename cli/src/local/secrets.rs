@@ -7,7 +7,7 @@ use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context as _;
-use node_api::Secret;
+use shard_api::Secret;
 use shell::rng::{OsRng, Rng as _};
 
 use crate::failure::Failure;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use node_api::Secret;
+use shard_api::Secret;
 use shell::clock::{Clock, SystemClock};
 
 use crate::connection::Connection;

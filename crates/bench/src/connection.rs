@@ -5,8 +5,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_api::Secret;
 use resp::{Limits, ReplyDecoder};
+use shard_api::Secret;
 use tokio::io::{AsyncReadExt, Interest};
 use tokio::net::TcpStream;
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::try_join_all;
-use node_api::Secret;
+use shard_api::Secret;
 use shell::clock::{Clock, SystemClock};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio_util::task::LocalPoolHandle;

@@ -1,8 +1,8 @@
 //! Pure. What a plan consists of.
 
 use handoff::{Epoch, HandoffId, Server, Terms};
-use node_api::{Change, HandoffStatus, Role};
 use ring::{RangeSet, RingDocument};
+use shard_api::{Change, HandoffStatus, Role};
 
 use crate::status::{ClusterState, Lost};
 

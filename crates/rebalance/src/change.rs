@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use handoff::{Incarnation, Server};
-use node_api::{Count, NodeState};
 use ring::{
     DOCUMENT_FORMAT, DocumentError, FIRST_FORMAT, HashTags, Move, NEWEST_FORMAT, Ring, RingDocument,
 };
+use shard_api::{Count, NodeState};
 
 use crate::action::Plan;
 use crate::config::CoordinatorConfig;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use node_api::Change;
 use ring::RingDocument;
+use shard_api::Change;
 use shell::clock::Clock;
 
 use crate::action::Plan;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use handoff::ClusterId;
-use node_api::Secret;
 use ring::Placement;
+use shard_api::Secret;
 
 /// How many handoffs run at once in the cluster, unless told otherwise. Each waits for disks and
 /// peers half of the time, so that these keep a machine busy that has all servers.

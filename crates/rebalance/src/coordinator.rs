@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::Server;
-use node_api::{Membership, NodeClient};
+use shard_api::{Membership, NodeClient};
 use shell::clock::SystemClock;
 use tokio::sync::{Mutex, watch};
 

@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use node_api::{CopyState, Roster, Standing};
+use shard_api::{CopyState, Roster, Standing};
 
 use crate::status::{Copies, LastCopy};
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{join_all, try_join_all};
-use node_api::{Count, NodeClient, ServerAddresses};
 use ring::Move;
+use shard_api::{Count, NodeClient, ServerAddresses};
 use shell::clock::Clock;
 
 use crate::change::{moves_to, receivers_without_space, with_members};

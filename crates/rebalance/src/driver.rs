@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::HandoffId;
-use node_api::{Change, Membership, Peers, ServerAddresses};
 use ring::{RangeMap, Ring, RingDocument};
+use shard_api::{Change, Membership, Peers, ServerAddresses};
 use shell::clock::Clock;
 use shell::rng::{OsRng, Rng};
 use tokio::sync::watch;

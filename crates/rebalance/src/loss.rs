@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use handoff::{Epoch, Server};
-use node_api::Phase as Step;
 use ring::{RangeMap, RangeSet, RingRange};
+use shard_api::Phase as Step;
 
 use crate::status::Lost;
 use crate::view::{Presence, View};

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::join_all;
 use handoff::ClusterId;
-use node_api::{NodeClient, NodeState, ServerAddresses};
+use shard_api::{NodeClient, NodeState, ServerAddresses};
 
 use crate::view::Observed;
 

@@ -7,9 +7,9 @@
 use std::collections::BTreeSet;
 
 use handoff::{HandoffId, Server};
-use node_api::{Change, NodeState, Peers, Phase as Step};
 use planted::Bug;
 use ring::{MIGRATED_PARTS, Move, Phase, RangeMap, RingDocument, TagMigration};
+use shard_api::{Change, NodeState, Peers, Phase as Step};
 
 use crate::action::{Action, Handoff, Plan, Waiting};
 use crate::loss::{self, Losses};

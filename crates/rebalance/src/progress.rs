@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use handoff::{HandoffId, Server};
-use node_api::{HandoffStatus, NodeState, Phase, Role};
 use ring::RingDocument;
+use shard_api::{HandoffStatus, NodeState, Phase, Role};
 
 use crate::action::{Action, Handoff, Plan, Waiting};
 use crate::status::{ClusterState, HandoffProgress, HandoffState, PairProgress, Rebalance};

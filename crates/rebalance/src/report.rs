@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use node_api::Count;
 use ring::RingDocument;
+use shard_api::Count;
 
 use crate::shared::Facts;
 use crate::status::{ServerRole, ServerStatus};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use futures_util::future::join_all;
 use handoff::Server;
-use node_api::{Change, NodeClient, Request, ServerAddresses};
+use shard_api::{Change, NodeClient, Request, ServerAddresses};
 
 use crate::action::Action;
 

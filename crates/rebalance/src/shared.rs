@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_api::{Count, Membership, NodeClient, ServerAddresses};
 use ring::RingDocument;
+use shard_api::{Count, Membership, NodeClient, ServerAddresses};
 use shell::clock::SystemClock;
 use tokio::sync::{Mutex, watch};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use handoff::{HandoffId, Server};
-use node_api::Standing;
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
+use shard_api::Standing;
 
 /// `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

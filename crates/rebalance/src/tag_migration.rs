@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::{join_all, try_join_all};
 use handoff::{Epoch, Server};
-use node_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 use ring::{Point, RangeMap, RingDocument};
+use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
 use crate::driver::Driver;
 use crate::store::RingStore;

@@ -7,8 +7,8 @@
 use std::collections::BTreeMap;
 
 use handoff::{Epoch, HandoffId, Server};
-use node_api::{NodeState, Phase, Role};
 use ring::{RangeMap, RangeSet, RingDocument};
+use shard_api::{NodeState, Phase, Role};
 
 use crate::action::Handoff;
 

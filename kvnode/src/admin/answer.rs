@@ -7,8 +7,8 @@ use axum::extract::{FromRequest, Request};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use node_api::Problem;
 use serde::de::DeserializeOwned;
+use shard_api::Problem;
 
 use super::problem::problem_of;
 use crate::ownership::ChangeError;

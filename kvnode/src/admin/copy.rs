@@ -8,11 +8,11 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use node_api::router_protocol::Replication;
-use node_api::{CopyState, Peers, Roster, Secret, Standing};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use shard_api::router_protocol::Replication;
+use shard_api::{CopyState, Peers, Roster, Secret, Standing};
 use shell::net::{Listening, TcpListener};
 use tokio::sync::watch;
 
@@ -150,7 +150,7 @@ pub(crate) async fn serve_follower(
     // No drain, which would wait for whoever has begun a request.
     let (_drain, never) = shell::drain::channel();
     tokio::select! {
-        () = node_api::serve(listener, routes, never) => {}
+        () = shard_api::serve(listener, routes, never) => {}
         _ = state.wait_for(|state| state.leads) => {}
     }
     Ok(())

@@ -1,7 +1,7 @@
 //! Pure. Why a change was not done, as an answer over HTTP.
 
 use handoff::Refusal;
-use node_api::Problem;
+use shard_api::Problem;
 
 use crate::ownership::ChangeError;
 

@@ -2,8 +2,8 @@
 //! `transfer`.
 
 use handoff::{HandoffId, Incarnation, MAX_TERM};
-use node_api::{ClientError, Problem, Request};
 use ring::MAX_EPOCH;
+use shard_api::{ClientError, Problem, Request};
 
 use super::*;
 use crate::store::Durability;

@@ -1,9 +1,9 @@
 //! Pure. Pieces of cluster-wide commands, each inside one owned range.
 
-use node_api::router_protocol::{ALL_DATABASES, PIECE_OPTIONS, parse_piece};
 use resp::Command;
 use resp::commands::Id;
 use ring::RingRange;
+use shard_api::router_protocol::{ALL_DATABASES, PIECE_OPTIONS, parse_piece};
 
 use super::{Failure, SYNTAX_ERROR};
 

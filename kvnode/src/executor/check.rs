@@ -1,7 +1,7 @@
 //! Pure. The one place that says whether a command on a point may run here.
 
-use node_api::router_protocol::Refusal;
 use ring::{Point, RangeSet, RingRange};
+use shard_api::router_protocol::Refusal;
 
 use super::segments::{Admission, Segments};
 

@@ -1,6 +1,6 @@
 //! Shell. Does on the data thread what the control thread asks for.
 
-use node_api::NodeView;
+use shard_api::NodeView;
 use shell::clock::since_boot;
 
 use super::check::check_point;

@@ -1,11 +1,11 @@
 //! Shell. Transactions: commands that run as one, with nothing between them and in one batch,
 //! unless a key has changed that their client watches.
 
-use node_api::router_protocol::parse_exec;
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
 use resp::redis::{PasswordCheck, Transaction, Watched, may_be_queued};
+use shard_api::router_protocol::parse_exec;
 
 use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
 use crate::command::connection::Session;

@@ -1,8 +1,8 @@
 //! Shell. Who may run commands on this node, and how a router shows that it may.
 
-use node_api::router_protocol::{Hello, Welcome};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
+use shard_api::router_protocol::{Hello, Welcome};
 
 use super::{Executor, Identity};
 use crate::Access;

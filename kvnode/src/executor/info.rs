@@ -27,7 +27,7 @@ impl Executor {
         facts.sampler = *sampler;
         facts.rejected_connections = self.metrics.refused_connections.get();
         facts.evicted_clients = self.metrics.disconnected.get();
-        facts.process_usage = Some(node_api::process_usage);
+        facts.process_usage = Some(shard_api::process_usage);
         facts.is_loading = self.segments.admission != Admission::Admitted;
         let stats = vec![("total_error_replies", self.metrics.errors.get().to_string())];
         facts.own = vec![("server", server), ("stats", stats), ("cluster", cluster)];

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use node_api::router_protocol::Refusal;
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Spread, check_key_length};
 use resp::redis::crossslot;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
+use shard_api::router_protocol::Refusal;
 
 use super::check::{check_marked, check_point};
 use super::rename_index::Renames;

@@ -1,9 +1,9 @@
 //! Shell. Pieces of cluster-wide commands: bounded work on the records of one served segment.
 
 use bytes::Bytes;
-use node_api::router_protocol::Refusal;
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
+use shard_api::router_protocol::Refusal;
 
 use super::check::check_marked;
 use super::keys::check_captures;

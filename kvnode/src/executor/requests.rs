@@ -4,9 +4,9 @@
 use std::sync::Arc;
 
 use handoff::{HandoffId, Version};
-use node_api::router_protocol::{Replication, Stored};
-use node_api::{TagAnswer, TagRequest};
 use ring::RangeSet;
+use shard_api::router_protocol::{Replication, Stored};
+use shard_api::{TagAnswer, TagRequest};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CaptureQueue, Segments};

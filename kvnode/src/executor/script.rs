@@ -1,11 +1,11 @@
 //! Shell. Runs scripts in a transaction whose writes are staged.
 
-use node_api::router_protocol::Refusal;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
 use resp::redis::parse_integer;
 use ring::Point;
 use scripting::{Host, Script, Scripts};
+use shard_api::router_protocol::Refusal;
 
 use super::keys::Guards;
 use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};

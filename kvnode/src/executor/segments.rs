@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use handoff::{Epoch, Server};
-use node_api::router_protocol::{Lookups, Replication, Stored};
-use node_api::{Claim, Given, NodeView};
 use renaming::Rename;
 use resp::redis::Sampler;
 use ring::{HashTags, Point, RangeMap, RingRange};
+use shard_api::router_protocol::{Lookups, Replication, Stored};
+use shard_api::{Claim, Given, NodeView};
 
 /// Whether the node may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]

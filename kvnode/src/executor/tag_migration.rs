@@ -1,9 +1,9 @@
 //! Shell. One step with keys on their way to the slots of their hash tags, between two commands.
 //! No command runs on these keys, so their content stays as it is.
 
-use node_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 use resp::commands::MAX_KEY_BYTES;
 use ring::{KeyHash, Point, RingRange, database_of};
+use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
 use super::check::check_point;
 use super::range::MAX_PIECE_RECORDS;

@@ -14,12 +14,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Server};
-use node_api::Claim;
-use node_api::router_protocol::exec;
 use prometheus_client::registry::Registry;
 use resp::Command;
 use resp::redis::Facts;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
+use shard_api::Claim;
+use shard_api::router_protocol::exec;
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 

@@ -10,9 +10,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use handoff::{HandoffId, Version};
-use node_api::router_protocol::Lookups;
 use planted::Bug;
 use ring::RangeSet;
+use shard_api::router_protocol::Lookups;
 
 use super::doubt::InDoubt;
 use super::missing_keys::MissingKeys;

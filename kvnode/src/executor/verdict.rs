@@ -4,9 +4,9 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_api::router_protocol::Refusal;
 use resp::commands::Id;
 use ring::RingRange;
+use shard_api::router_protocol::Refusal;
 
 use super::CaptureQueue;
 use crate::command::{Failure, Reply};

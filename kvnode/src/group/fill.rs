@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use copies::Message;
+use consensus::Message;
 use shell::blocking;
 use tokio::time::{Instant, sleep};
 

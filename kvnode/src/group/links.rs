@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use copies::{CopyId, Message, MessageType};
-use node_api::{Access, Secret};
+use consensus::{CopyId, Message, MessageType};
 use parking_lot::Mutex;
+use shard_api::{Access, Secret};
 use shell::blocking::{self, Interrupted};
 use shell::net::{BoundedListener, StreamListener, connect_near};
 use tokio::sync::{Notify, mpsc, watch};

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
-use copies::{
+use consensus::{
     CopyId, Entry, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
     Trouble, is_spare, resignation, successor,
 };

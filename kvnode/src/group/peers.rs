@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use copies::{Amnesia, ConfState, CopyId, Fitness, Follower, Trouble};
-use node_api::Roster;
+use consensus::{Amnesia, ConfState, CopyId, Fitness, Follower, Trouble};
+use shard_api::Roster;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio_util::task::AbortOnDropHandle;
 

@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use node_api::Roster;
+use shard_api::Roster;
 use tokio::sync::watch;
 
 use crate::store::replace_file;

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use copies::{CopyId, Follower, ServerCopy};
-use node_api::{CopyState, Standing};
+use consensus::{CopyId, Follower, ServerCopy};
+use shard_api::{CopyState, Standing};
 use shell::clock::{Clock as _, SystemClock};
 
 use super::peers::Peers;

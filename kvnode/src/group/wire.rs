@@ -2,13 +2,13 @@
 //!
 //! A frame is: length of what follows (4 bytes), kind (1), content. Numbers are big-endian. Whoever
 //! connects greets, and is welcomed or refused. A message of the library has the form of
-//! [`copies::encode_message`]. Who has welcomed reports how it is, again and again. Files are
+//! [`consensus::encode_message`]. Who has welcomed reports how it is, again and again. Files are
 //! offered, and come in pieces: length of the path (1), that, a CRC-32 of the bytes (4), and these.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use copies::{CopyId, LastEntry, Message, Trouble};
-use node_api::Secret;
+use consensus::{CopyId, LastEntry, Message, Trouble};
 use serde::{Deserialize, Serialize};
+use shard_api::Secret;
 
 use crate::store::{Digest, Piece, Seat};
 
@@ -69,7 +69,7 @@ impl Frame {
             }
             Self::Said(message) => {
                 bytes.put_u8(SAID);
-                bytes.put_slice(&copies::encode_message(message));
+                bytes.put_slice(&consensus::encode_message(message));
             }
             Self::Offer(n_bytes) => {
                 bytes.put_u8(OFFER);
@@ -115,7 +115,7 @@ impl Frame {
                 let greeting = serde_json::from_slice(&frame).map_err(|_| Malformed)?;
                 Self::Greeting(greeting, token.map_err(|_| Malformed)?)
             }
-            SAID => Self::Said(copies::decode_message(frame).map_err(|_| Malformed)?),
+            SAID => Self::Said(consensus::decode_message(frame).map_err(|_| Malformed)?),
             OFFER => Self::Offer(frame.try_get_u64().map_err(|_| Malformed)?),
             PIECE => Self::Piece(decode_piece(frame).ok_or(Malformed)?),
             REPORT => Self::Report(serde_json::from_slice(&frame).map_err(|_| Malformed)?),
@@ -143,7 +143,7 @@ pub(crate) fn fuzz(frame: Bytes) {
 
 #[cfg(test)]
 mod tests {
-    use copies::MessageType;
+    use consensus::MessageType;
 
     use super::*;
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::extract::{Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use node_api::{Accepted, HostOrder, HostState, HostedCopy};
+use shard_api::{Accepted, HostOrder, HostState, HostedCopy};
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -106,7 +106,7 @@ async fn order(
 #[cfg(test)]
 mod tests {
     use handoff::{ClusterId, Incarnation};
-    use node_api::HostTask;
+    use shard_api::HostTask;
 
     use super::*;
 

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use crd::api::ClusterName;
 use crd::names::{COPY_PORTS, Names};
 use futures_util::future::join_all;
-use node_api::{
+use shard_api::{
     CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts, HttpClient, NodeClient,
 };
 use shell::net::TcpListener;
@@ -74,7 +74,7 @@ pub(super) async fn run(
     let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
     tokio::select! {
         () = host.work(orders) => Ok(()),
-        () = node_api::serve(listener, routes, never) => Ok(()),
+        () = shard_api::serve(listener, routes, never) => Ok(()),
         Err(error) = neighbours::follow(cluster, config.data_dir.clone(), watch) => {
             Err(RunError::ended("watch of the other pods", &error))
         }

@@ -11,7 +11,7 @@ use futures_util::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
-use node_api::HostWatch;
+use shard_api::HostWatch;
 
 use crate::store::replace_file;
 

@@ -6,7 +6,7 @@ use std::io::{self, Write as _};
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
-use node_api::{CopyState, Hosts, MAX_UNRESPONSIVE, NodeClient, Roster, Watchdog};
+use shard_api::{CopyState, Hosts, MAX_UNRESPONSIVE, NodeClient, Roster, Watchdog};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 use tokio::process::Command;
 use tokio::sync::{Notify, watch};

@@ -1,6 +1,6 @@
 //! Pure. What a host tells a copy of the others, and whether its pod is ready.
 
-use node_api::{CopyWish, HostState, HostedCopy, Hosts, Roster, Standing};
+use shard_api::{CopyWish, HostState, HostedCopy, Hosts, Roster, Standing};
 
 /// For this copy of a server. Hosts that have fallen silent stay in it: their copies may not have.
 pub(super) fn roster(server: &str, own: &HostedCopy, hosts: &Hosts) -> Roster {
@@ -39,7 +39,7 @@ pub(super) fn waiting<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a str> {
 #[cfg(test)]
 mod tests {
     use handoff::{ClusterId, Incarnation};
-    use node_api::{CopyPorts, CopyState, Host};
+    use shard_api::{CopyPorts, CopyState, Host};
 
     use super::*;
 

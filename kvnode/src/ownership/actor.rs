@@ -10,9 +10,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::{Decisions, HandoffId, Refusal, SourceState, TargetEvent, TargetState, invariants};
-use node_api::{NodeState, Peers};
 use parking_lot::Mutex;
 use ring::RingDocument;
+use shard_api::{NodeState, Peers};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 

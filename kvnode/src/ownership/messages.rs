@@ -4,8 +4,8 @@ use handoff::{
     HandoffId, Refusal, SourceEffect, SourceEvent, SourceFacts, SourceState, TargetEffect,
     TargetEvent, TargetFacts, TargetState, Terms, TrimKind,
 };
-use node_api::{NodeState, Request};
 use ring::{RangeSet, RingDocument};
+use shard_api::{NodeState, Request};
 use tokio::sync::oneshot;
 
 use crate::store::BatchNo;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use node_api::{NodeClient, Secret};
 use ring::RingDocument;
+use shard_api::{NodeClient, Secret};
 
 #[cfg(feature = "kubernetes")]
 use super::kubernetes_ring;

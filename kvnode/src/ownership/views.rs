@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use handoff::{Decisions, HandoffId};
-use node_api::{Claim, NodeState, Peers};
 use parking_lot::Mutex;
 use ring::RingDocument;
+use shard_api::{Claim, NodeState, Peers};
 
 use super::Progress;
 use crate::executor::{Admission, Segments};

@@ -8,9 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use node_api::router_protocol::{BYE, LEAVING, exec};
 use planted::Bug;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
+use shard_api::router_protocol::{BYE, LEAVING, exec};
 use shell::budget::{Excess, Kept, Share};
 use shell::net::{Stream, close};
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};

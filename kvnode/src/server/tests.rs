@@ -222,7 +222,7 @@ fn text_of(reply: Option<Value>) -> String {
 fn serving() -> Segments {
     let mut segments = Segments::waiting("");
     segments.admission = Admission::Admitted;
-    segments.ranges.insert(RingRange::FULL, node_api::Claim { epoch: 1, frozen: false });
+    segments.ranges.insert(RingRange::FULL, shard_api::Claim { epoch: 1, frozen: false });
     segments
 }
 
@@ -234,7 +234,7 @@ fn range_of(key: &str) -> RingRange {
 
 fn frozen(key: &str) -> Segments {
     let mut segments = serving();
-    segments.ranges.insert(range_of(key), node_api::Claim { epoch: 1, frozen: true });
+    segments.ranges.insert(range_of(key), shard_api::Claim { epoch: 1, frozen: true });
     segments
 }
 

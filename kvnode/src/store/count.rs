@@ -1,7 +1,7 @@
 //! Shell. Counts the records of ranges.
 
-use node_api::{Count, Counted};
 use ring::{Point, RangeSet, RingRange};
+use shard_api::{Count, Counted};
 
 use super::record::RecordHead;
 use super::{RecordKey, Store, StoreError};

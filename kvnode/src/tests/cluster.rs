@@ -9,12 +9,12 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use handoff::{ClusterId, HandoffId, Server, Terms};
-use node_api::{
+use parking_lot::Mutex;
+use ring::{Move, Placement, RangeMap, RangeSet, Ring, RingDocument};
+use shard_api::{
     Change, ClientError, HandoffStatus, Membership, NodeClient, NodeState, Peers, Request, Secret,
     ServerAddresses,
 };
-use parking_lot::Mutex;
-use ring::{Move, Placement, RangeMap, RangeSet, Ring, RingDocument};
 use shell::rng::{OsRng, Rng as _};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
@@ -366,7 +366,7 @@ impl Cluster {
     }
 
     /// Live keys and records of a node in these ranges.
-    pub(crate) fn count(&self, name: &str, ranges: &RangeSet) -> node_api::Count {
+    pub(crate) fn count(&self, name: &str, ranges: &RangeSet) -> shard_api::Count {
         self.ask(name, async |client, at| client.count(at, ranges.clone()).await).unwrap()
     }
 

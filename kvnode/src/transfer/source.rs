@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use handoff::{HandoffId, Moved, SourceEffect, SourceEvent, SourceFacts, SourceState, Terms};
-use node_api::{Count, Peers, SAMPLED_RECORDS};
 use parking_lot::Mutex;
+use shard_api::{Count, Peers, SAMPLED_RECORDS};
 use shell::net::connect;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};

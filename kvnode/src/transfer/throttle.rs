@@ -9,8 +9,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_api::Peers;
 use parking_lot::Mutex;
+use shard_api::Peers;
 use tokio::sync::watch;
 use tokio::time::Instant;
 

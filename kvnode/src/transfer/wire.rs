@@ -6,9 +6,9 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Server, Version};
-use node_api::Secret;
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
+use shard_api::Secret;
 
 use crate::store::RecordKey;
 

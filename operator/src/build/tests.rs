@@ -7,9 +7,9 @@ use k8s_openapi::api::networking::v1::NetworkPolicy;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
 use k8s_openapi::api::rbac::v1::{Role, RoleBinding};
 use kube::ResourceExt;
-use node_api::Standing;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shard_api::Standing;
 
 use super::*;
 use crate::facts::{PodFacts, SetFacts};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use handoff::Incarnation;
-use node_api::Standing;
 use rebalance::Copies;
+use shard_api::Standing;
 
 use super::VolumeDecision;
 

@@ -2,8 +2,8 @@
 //! one may go, is up to [`rebalance::CopyGroup`].
 
 use crd::AcceptedLoss;
-use node_api::{CopyWish, HostOrder, HostTask, HostedCopy, Roster};
 use rebalance::{ClusterState, CopyStep, ServerRole};
+use shard_api::{CopyWish, HostOrder, HostTask, HostedCopy, Roster};
 
 use super::{Group, Groups};
 use crate::view::View;

@@ -1,8 +1,8 @@
 //! Pods and servers go by their numbers. The ring lists server N with the incarnation N.
 
 use crd::AcceptedLoss;
-use node_api::{CopyPorts, CopyState, CopyWish, Host, HostOrder, HostTask, Standing};
 use rebalance::ServerRole;
+use shard_api::{CopyPorts, CopyState, CopyWish, Host, HostOrder, HostTask, Standing};
 
 use super::*;
 use crate::tests::{Case, at_rest, server};

@@ -2,7 +2,7 @@ mod outages;
 mod world;
 
 use k8s_openapi::jiff::Timestamp;
-use node_api::Standing;
+use shard_api::Standing;
 
 use super::*;
 use crate::facts::Health;

@@ -1,12 +1,12 @@
 //! Shell. What the operator counts of each cluster that has several copies.
 
 use crd::api::ClusterName;
-use node_api::Standing;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use shard_api::Standing;
 
 use crate::view::View;
 

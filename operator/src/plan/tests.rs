@@ -1,6 +1,6 @@
-use node_api::Standing;
 use rebalance::{Lost, Rebalance, Status};
 use serde_json::json;
+use shard_api::Standing;
 
 use super::*;
 use crate::facts::{Facts, Health};

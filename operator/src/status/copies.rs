@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
-use node_api::Standing;
+use shard_api::Standing;
 
 use super::joined;
 use crate::condition::Verdict;

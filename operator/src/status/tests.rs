@@ -1,6 +1,6 @@
 use k8s_openapi::jiff::Timestamp;
-use node_api::Standing;
 use rebalance::{Lost, Status};
+use shard_api::Standing;
 
 use super::*;
 use crate::facts::{Health, PodFacts};

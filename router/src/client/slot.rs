@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use node_api::router_protocol::{in_database, parse_in, routing_key};
 use resp::redis::Session;
 use resp::{Command, Protocol, Value};
 use ring::{HashTags, KeyHash, Point};
+use shard_api::router_protocol::{in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
 use crate::error_replies::error_reply;

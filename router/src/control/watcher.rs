@@ -4,9 +4,9 @@
 use std::io;
 use std::sync::Arc;
 
-use node_api::NodeView;
-use node_api::router_protocol;
 use resp::{Limits, Value};
+use shard_api::NodeView;
+use shard_api::router_protocol;
 use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 

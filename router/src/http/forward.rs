@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
-use node_api::HttpClient;
 use serde_json::{Value, json};
+use shard_api::HttpClient;
 
 use super::{Administration, Api, HttpError};
 #[cfg(feature = "kubernetes")]

@@ -7,8 +7,8 @@ use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use node_api::{MAX_SECRET_BYTES, credentials};
 use resp::redis::PasswordCheck;
+use shard_api::{MAX_SECRET_BYTES, credentials};
 
 use super::{Api, HttpError};
 

@@ -10,8 +10,8 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::core::DynamicObject;
 use kube::runtime::reflector::store::Writer;
 use kube::runtime::watcher::Event;
-use node_api::{Hosts, Membership, ServerAddresses};
 use ring::RingDocument;
+use shard_api::{Hosts, Membership, ServerAddresses};
 
 use super::servers::{Place, servers};
 

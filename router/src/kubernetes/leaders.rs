@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use handoff::ClusterId;
-use node_api::{HostWatch, Hosts, Secret};
+use shard_api::{HostWatch, Hosts, Secret};
 use tokio::sync::watch;
 
 /// See the module. In a cluster that never had copies nobody is asked.

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use crd::api::{ServerPod, server_pods};
 use crd::names;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
-use node_api::ServerAddresses;
 use ring::RingDocument;
+use shard_api::ServerAddresses;
 
 /// Where one server is.
 #[derive(Clone, Debug, PartialEq, Eq)]

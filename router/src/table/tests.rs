@@ -1,6 +1,6 @@
-use node_api::{Claim, ServerAddresses};
 use proptest::prelude::*;
 use ring::Point;
+use shard_api::{Claim, ServerAddresses};
 
 use super::*;
 

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use node_api::router_protocol;
 use ring::{Point, RingRange};
+use shard_api::router_protocol;
 use tokio::time::Instant;
 
 use crate::client::Client;

@@ -1,4 +1,4 @@
-use node_api::{Access, Secret, SecretFile};
+use shard_api::{Access, Secret, SecretFile};
 use tempfile::TempDir;
 
 use crate::world::{World, until};

@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use handoff::{Incarnation, Server};
-use node_api::router_protocol::{
-    self, BYE, Hello, LEAVING, Lookups, Refusal, Replication, Stored, Welcome,
-};
-use node_api::{Claim, NodeView};
 use resp::commands::{CommandSpec, Id, Kind, lookup};
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, Limits, Protocol};
 use ring::{Point, RangeMap, RangeSet, RingRange};
+use shard_api::router_protocol::{
+    self, BYE, Hello, LEAVING, Lookups, Refusal, Replication, Stored, Welcome,
+};
+use shard_api::{Claim, NodeView};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;

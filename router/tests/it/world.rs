@@ -10,9 +10,9 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use handoff::Incarnation;
-use node_api::{Claim, Membership, ServerAddresses};
 use ring::{Point, RangeMap, RingDocument, RingRange};
 use router::{Config, Router, Source};
+use shard_api::{Claim, Membership, ServerAddresses};
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::watch;
 

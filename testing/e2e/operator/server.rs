@@ -11,9 +11,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use e2e::http;
 use e2e::process::send;
-use node_api::NodeState;
 use rustix::process::Signal;
 use serde_json::json;
+use shard_api::NodeState;
 
 use crate::api::within;
 use crate::judge::LastState;

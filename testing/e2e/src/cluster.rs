@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use node_api::Membership;
 use serde_json::Value;
+use shard_api::Membership;
 use tempfile::TempDir;
 
 use crate::network::Party;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
-use node_api::{Count, CountRequest};
 use ring::{Point, RangeMap, RangeSet, Ring, RingDocument};
+use shard_api::{Count, CountRequest};
 
 use crate::cluster::LocalCluster;
 use crate::history::register_names;

@@ -7,7 +7,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use node_api::{Change, NodeState, Request};
+use shard_api::{Change, NodeState, Request};
 
 use crate::cluster::{binary, free_address};
 use crate::process::{Signal, children_of, freeze, send};

@@ -5,8 +5,8 @@ use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, start_filled};
 use e2e::cluster::{LocalCluster, Options};
 use e2e::{http, scenario};
-use node_api::{NodeState, Phase};
 use serde_json::json;
+use shard_api::{NodeState, Phase};
 
 const PLAN: Plan = Plan::registers(12_000, 400);
 const SLOW_BYTES_PER_SECOND: u64 = 150_000;

@@ -6,9 +6,9 @@ use handoff::{
     ClusterId, Decisions, Incarnation, MAX_TERM, Refusal, Server, SourceEvent, SourceFacts,
     TargetEvent, TargetFacts, Terms,
 };
-use node_api::{Change, Request};
 use ring::MAX_EPOCH;
 use serde::de::DeserializeOwned;
+use shard_api::{Change, Request};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 /// Each request costs a copy of all decisions.

@@ -1,7 +1,7 @@
 //! Pure. What the copies of a server say to each other.
 
 use bytes::Bytes;
-use copies::{decode_message, encode_message};
+use consensus::{decode_message, encode_message};
 
 /// Any bytes as a message: what is read is written so that it is read alike.
 pub(crate) fn message(bytes: &[u8]) {

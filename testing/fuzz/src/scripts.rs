@@ -3,10 +3,10 @@
 use std::cell::RefCell;
 
 use bytes::{Bytes, BytesMut};
-use node_api::router_protocol::{exec, parse_exec};
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, Limits};
 use scripting::{Host, Script, Scripts};
+use shard_api::router_protocol::{exec, parse_exec};
 
 /// Has the libraries read the bytes; the first line as a format or a pattern for the rest.
 const READERS: &str = "local all = ARGV[1] pcall(cmsgpack.unpack, all) pcall(cjson.decode, all) \

@@ -3,9 +3,9 @@
 //! replaced goes on until it notices.
 
 use handoff::{HandoffId, Server};
-use node_api::{Change, NodeState, Peers};
 use rebalance::{ClusterState, Observed, Plan, PlanInput, Wish, next_document, plan, propose};
 use ring::RingDocument;
+use shard_api::{Change, NodeState, Peers};
 
 use crate::network::Request;
 use crate::scenario::{Scenario, server};

@@ -5,8 +5,8 @@
 
 use handoff::invariants::Stored;
 use handoff::{Cursor, HandoffId, Head, Server, SourceState, Terms, Version};
-use node_api::Change;
 use ring::Point;
+use shard_api::Change;
 
 /// Frames on a connection at most, but for what ends a stream.
 const WINDOW: usize = 2;

@@ -6,9 +6,9 @@ use handoff::{
     Acceptance, HandoffId, NotAdmitted, Refusal, Side, SourceEffect, SourceEvent, SourceFacts,
     SourceState, TargetEffect, TargetEvent, TargetFacts, TargetState, Terms, TrimKind,
 };
-use node_api::Change;
 use planted::Bug;
 use ring::{Point, RangeSet, RingDocument};
+use shard_api::Change;
 
 use crate::network::{Answer, Frame, Link, Links, Request, TargetEnd};
 use crate::node::Node;

@@ -2,9 +2,9 @@
 
 use handoff::invariants::last_out;
 use handoff::{Decisions, Server, Terms};
-use node_api::Change;
 use planted::Bug;
 use ring::{Point, RangeSet};
+use shard_api::Change;
 
 use crate::action::{Action, SourceAction as Do};
 use crate::clients::Doing;

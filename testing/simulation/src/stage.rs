@@ -11,9 +11,9 @@ use anyhow::Context as _;
 use handoff::ClusterId;
 use kvnode::simulated::Probe;
 use kvnode::store::MemoryEngine;
-use node_api::ServerAddresses;
 use rebalance::Coordinator;
 use ring::{RangeSet, RingDocument};
+use shard_api::ServerAddresses;
 use tokio::sync::watch;
 
 use crate::history::History;

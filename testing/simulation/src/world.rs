@@ -4,8 +4,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use node_api::ServerAddresses;
 use serde::Serialize;
+use shard_api::ServerAddresses;
 use shell::simulation;
 use turmoil::Sim;
 

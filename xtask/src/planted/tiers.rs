@@ -80,7 +80,7 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::HeartbeatCommitsBlindly
         | Bug::RemovedLeaderStays
         | Bug::TwoChangesBehind
-        | Bug::ConfirmBeforeSync => &[Unit("copies")],
+        | Bug::ConfirmBeforeSync => &[Unit("consensus")],
         Bug::OperatorDeletesPvcByName | Bug::ScaleSetBeforeDrainReport => &[Unit("operator")],
         Bug::DeleteSourceAtStreamEnd | Bug::DecideBeforeSync | Bug::StreamUnsynced => {
             &[Search("stream")]

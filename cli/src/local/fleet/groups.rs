@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use node_api::{CopyState, MAX_UNRESPONSIVE, NodeClient, Roster, Standing, Watchdog};
 use rebalance::{Copies, CopyPolicy, ServerRole, ServerStatus, Status};
+use shard_api::{CopyState, MAX_UNRESPONSIVE, NodeClient, Roster, Standing, Watchdog};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use handoff::{
     ClusterId, Decisions, HandoffId, Incarnation, Refusal, Server, SourceEvent, SourceFacts,
 };
-use node_api::{Change, NodeState, Peers, Request};
 use ring::{Placement, RangeMap, RangeSet, Ring, RingDocument};
+use shard_api::{Change, NodeState, Peers, Request};
 
 use crate::CoordinatorConfig;
 use crate::action::{Action, Handoff, Plan};

@@ -1,4 +1,4 @@
-use node_api::{Given, Secret};
+use shard_api::{Given, Secret};
 
 use super::*;
 

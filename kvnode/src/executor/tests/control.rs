@@ -1,5 +1,5 @@
-use node_api::router_protocol::{Lookups, Replication};
-use node_api::{Given, NodeView};
+use shard_api::router_protocol::{Lookups, Replication};
+use shard_api::{Given, NodeView};
 
 use super::*;
 

@@ -1,5 +1,5 @@
-use node_api::NodeView;
 use renaming::ABANDONED_AFTER_MS;
+use shard_api::NodeView;
 
 use super::*;
 

@@ -1,6 +1,6 @@
 use bytes::Bytes;
-use node_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 use ring::{KeyHash, MIGRATED_PARTS, TagMigration};
+use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
 use super::*;
 use crate::command::Failure;

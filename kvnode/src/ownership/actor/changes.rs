@@ -1,8 +1,8 @@
 //! Shell. What the actor does with each request of the coordinator.
 
 use handoff::{Acceptance, Epoch, HandoffId, Refusal, Terms, TrimKind, Version};
-use node_api::{Change, Request};
 use ring::RangeSet;
+use shard_api::{Change, Request};
 
 use super::{Actor, ChangeError, DriverCommand, Message, Reply};
 use crate::executor::Admission;

@@ -1,6 +1,6 @@
 use std::fs;
 
-use node_api::{Secret, SecretFile};
+use shard_api::{Secret, SecretFile};
 use tempfile::TempDir;
 
 use super::{config, with_server};

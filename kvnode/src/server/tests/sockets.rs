@@ -105,7 +105,7 @@ fn commands_over_all_keys() {
         let mut segments = serving();
         for n in 0..40_u128 {
             let range = ring::RingRange::new(ring::Point(n << 100), ring::Point((n << 100) | 7));
-            let state = node_api::Claim { epoch: 2, frozen: false };
+            let state = shard_api::Claim { epoch: 2, frozen: false };
             segments.ranges.insert(range.expect("a range"), state);
         }
         server.publish(segments).await;
@@ -179,7 +179,7 @@ fn connections_and_the_server_tell_about_themselves() {
 fn a_watch_is_answered_by_a_change() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
-        let view = |value: Value| -> node_api::NodeView {
+        let view = |value: Value| -> shard_api::NodeView {
             serde_json::from_slice(value.as_bytes().expect("text")).expect("a view")
         };
         let first = view(client.ask("RINGKV.WATCH 0").await);

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use copies::{
+use consensus::{
     ConfState, CopyId, Entry, EntryType, GetEntriesContext, HardState, Log, RaftError, RaftResult,
     RaftState, Snapshot, Storage, StorageError, Trouble,
 };
@@ -143,7 +143,7 @@ impl CopyDisk {
         let membership_changes = entries.still_there(marked, in_tables.index);
         let members = engine.get(Table::Meta, MEMBERS_KEY);
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
-        let members = members.map(copies::decode_members).transpose();
+        let members = members.map(consensus::decode_members).transpose();
         let members = members.map_err(|it| OpenError::damaged(dir, it.to_string()))?;
         let in_tables = (in_tables, members.unwrap_or_default());
         Ok(Self {
@@ -343,7 +343,7 @@ impl CopyDisk {
 }
 
 fn members_change(members: &ConfState) -> Change {
-    Change::Put(Table::Meta, MEMBERS_KEY.into(), copies::encode_members(members).into())
+    Change::Put(Table::Meta, MEMBERS_KEY.into(), consensus::encode_members(members).into())
 }
 
 fn to_io(error: StoreError) -> io::Error {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use copies::{Entry, EntryType};
+use consensus::{Entry, EntryType};
 
 use crate::store::engine::{Change, Place, Position, Table, decode_changes, encode_changes};
 

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use copies::CopyId;
+use consensus::CopyId;
 use serde::{Deserialize, Serialize};
 use shell::rng::{OsRng, Rng as _};
 
@@ -52,7 +52,7 @@ pub(super) enum Content {
 impl Seat {
     /// For a new copy there.
     pub(super) fn draw_id(&self) -> CopyId {
-        copies::copy_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
+        consensus::copy_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use copies::{
+use consensus::{
     Entry, EntryType, Log as _, Message, MessageType, ServerCopy, Storage as _, TICK, Trouble,
 };
 
@@ -201,7 +201,7 @@ fn entries_give_way_to_those_of_a_later_leader() {
         // Whether they count is for others to say.
         assert_eq!(disk.initial_state().unwrap().hard_state.commit, before);
         assert_eq!(disk.snapshot(0, 7).unwrap().get_metadata().index, before);
-        let context = copies::GetEntriesContext::empty(false);
+        let context = consensus::GetEntriesContext::empty(false);
         let read = disk.entries(before + 1, before + 3, None, context).unwrap();
         assert_eq!(read, [entry(1, 2), entry(2, 3)]);
         drop(disk);
@@ -339,8 +339,8 @@ fn entries_that_cannot_be_read_count_as_gone_for_other_copies() {
         std::fs::write(journal, "").unwrap();
     }
     let last = disk.last_index().unwrap();
-    let read = disk.entries(last, last + 1, None, copies::GetEntriesContext::empty(true));
-    assert_eq!(read, Err(copies::StorageError::Compacted.into()));
+    let read = disk.entries(last, last + 1, None, consensus::GetEntriesContext::empty(true));
+    assert_eq!(read, Err(consensus::StorageError::Compacted.into()));
     assert_eq!(disk.maintain().unwrap().1, Some(Trouble::Unreadable));
 }
 

@@ -1,7 +1,7 @@
 //! Counting, applying and deleting whole ranges.
 
-use node_api::Count;
 use proptest::prelude::*;
+use shard_api::Count;
 
 use super::*;
 

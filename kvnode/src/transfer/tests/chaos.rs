@@ -4,8 +4,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use handoff::HandoffId;
-use node_api::{Phase, Role};
 use ring::{Point, RangeSet, RingRange};
+use shard_api::{Phase, Role};
 use shell::rng::{OsRng, Rng as _};
 
 use super::writer::{check_all, write};

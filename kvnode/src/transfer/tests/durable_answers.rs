@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use node_api::{Change, Request};
+use shard_api::{Change, Request};
 
 use crate::store::Durability;
 use crate::tests::cluster::Cluster;

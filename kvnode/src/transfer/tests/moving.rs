@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use node_api::{Change, Phase, Secret};
 use ring::RangeSet;
+use shard_api::{Change, Phase, Secret};
 
 use super::writer::{Known, check_all, write};
 use crate::store::Durability;

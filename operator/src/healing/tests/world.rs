@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use handoff::Incarnation;
-use node_api::{CopyState, CopyWish, Host, HostOrder, HostTask, HostedCopy, Hosts, Standing};
+use shard_api::{CopyState, CopyWish, Host, HostOrder, HostTask, HostedCopy, Hosts, Standing};
 
 use crate::facts::{Health, VolumeFacts};
 use crate::plan::{Replacement, Step};
@@ -159,7 +159,7 @@ impl World {
                 ..CopyState::default()
             };
             let incarnation = Incarnation(shard.trim_start_matches("demo-").parse().unwrap());
-            let (ports, wish) = (node_api::CopyPorts::default(), replica.wish.clone());
+            let (ports, wish) = (shard_api::CopyPorts::default(), replica.wish.clone());
             HostedCopy { incarnation, group: Some(1), ports, wish, state: Some(state) }
         };
         let running = self.slots.iter().filter(|(pod, _)| self.runs(pod));

@@ -1,8 +1,8 @@
 use crd::api::api_resource;
 use k8s_openapi::api::discovery::v1::Endpoint;
 use kube::core::ObjectMeta;
-use node_api::{CopyState, Host, HostedCopy};
 use serde_json::{Value, json};
+use shard_api::{CopyState, Host, HostedCopy};
 
 use super::*;
 

@@ -1,8 +1,8 @@
 use std::sync::Arc;
 
 use crd::api::api_resource;
-use node_api::{Membership, ServerAddresses};
 use serde_json::{Value, json};
+use shard_api::{Membership, ServerAddresses};
 
 use super::*;
 use crate::kubernetes::servers::Place;

@@ -1,11 +1,11 @@
 //! What a scripted server makes of each command.
 
 use bytes::Bytes;
-use node_api::router_protocol::{next_reply, parse_exec, parse_piece};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, lookup};
 use resp::redis::{Reply, SYNTAX_ERROR};
 use ring::Point;
+use shard_api::router_protocol::{next_reply, parse_exec, parse_piece};
 
 use super::State;
 

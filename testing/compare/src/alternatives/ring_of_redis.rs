@@ -55,7 +55,7 @@ pub(crate) fn membership(ports: &[u16]) -> anyhow::Result<Value> {
 
 #[cfg(test)]
 mod tests {
-    use node_api::{Membership, NodeView};
+    use shard_api::{Membership, NodeView};
 
     use super::*;
 

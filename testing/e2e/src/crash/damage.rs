@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use kvnode::contents::{self, Answer};
-use node_api::NodeState;
+use shard_api::NodeState;
 
 use super::book::State;
 use super::solo::Solo;

@@ -1,7 +1,7 @@
 //! Pure. What two servers say of their decisions, before and after a crash.
 
-use node_api::{NodeState, Phase};
 use ring::RangeSet;
+use shard_api::{NodeState, Phase};
 
 /// Fails with what a server said before it crashed and does not know any more.
 pub(super) fn require_remembered(before: &NodeState, after: &NodeState) -> Result<(), String> {

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use handoff::{HandoffId, Terms};
-use node_api::{Change, NodeState, Peers};
 use ring::{Point, RangeSet, RingRange};
+use shard_api::{Change, NodeState, Peers};
 
 use super::coordinator::{Coordinator, TERM};
 use super::facts;

@@ -9,10 +9,10 @@ use axum::http::{Method, StatusCode};
 use axum::routing::get;
 use axum::{Json, Router};
 use bytes::Bytes;
-use node_api::{HttpClient, Membership};
 use rebalance::{RingStore, RingStoreError};
 use ring::RingDocument;
 use serde::{Deserialize, Serialize};
+use shard_api::{HttpClient, Membership};
 use shell::net::{Sharing, TcpListener, listen};
 use tokio::sync::watch;
 
@@ -29,7 +29,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Clone)]
 struct Kept {
     document: watch::Sender<(u64, Option<RingDocument>)>,
-    servers: watch::Sender<std::collections::BTreeMap<String, node_api::ServerAddresses>>,
+    servers: watch::Sender<std::collections::BTreeMap<String, shard_api::ServerAddresses>>,
 }
 
 #[derive(Deserialize)]

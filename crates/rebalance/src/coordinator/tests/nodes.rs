@@ -9,10 +9,10 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::http::{Method, StatusCode, Uri};
 use axum::response::{IntoResponse, Json, Response};
-use node_api::{Accepted, Count, CountRequest, Problem, Request, ServerAddresses};
 use ring::RingDocument;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use shard_api::{Accepted, Count, CountRequest, Problem, Request, ServerAddresses};
 use tokio::sync::watch;
 
 use crate::coordinator::Coordinator;

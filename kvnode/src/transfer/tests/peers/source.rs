@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::net::TcpListener;
 
 use handoff::{Cursor, Moved};
-use node_api::Phase;
 use ring::{Point, RangeSet};
+use shard_api::Phase;
 
 use super::{ID, Peer, stranger, with_stranger};
 use crate::store::{Durability, Record};

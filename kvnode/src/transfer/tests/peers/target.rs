@@ -4,8 +4,8 @@ use std::net::TcpStream;
 
 use bytes::Bytes;
 use handoff::{Cursor, HandoffId, Incarnation, Server};
-use node_api::{Phase, Secret};
 use ring::{Point, RangeSet, RingRange};
+use shard_api::{Phase, Secret};
 
 use super::{EPOCH, ID, Peer, stranger, with_stranger};
 use crate::store::{Durability, Record, RecordKey};

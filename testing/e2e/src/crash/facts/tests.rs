@@ -1,7 +1,7 @@
 //! That what a server forgot, and two owners of one range, are noticed.
 
-use node_api::NodeState;
 use serde_json::{Value, json};
+use shard_api::NodeState;
 
 use super::{require_one_owner, require_remembered, require_settled};
 
