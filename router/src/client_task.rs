@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::client::{Client, Core, Disconnected, Sink};
-use crate::shard::Shard;
+use crate::worker::Worker;
 
 /// Room for a read at first, and at most unless one argument is longer.
 const READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
@@ -25,51 +25,59 @@ const LONG_READ_BYTES: usize = 1024 * 1024;
 const MAX_ROUNDS: usize = 8;
 
 /// Serves a RESP connection until its end.
-pub(crate) async fn serve(stream: TcpStream, shard: Rc<Shard>) {
-    let client = Client::new(Sink::Stream(stream), &shard.thread);
-    run(&client, &shard).await;
-    shard.thread.client_ended();
+pub(crate) async fn serve(stream: TcpStream, worker: Rc<Worker>) {
+    let client = Client::new(Sink::Stream(stream), &worker.thread);
+    run(&client, &worker).await;
+    worker.thread.client_ended();
 }
 
 /// Has one command executed for a client without a connection.
-pub(crate) async fn submit(command: Command, reply: oneshot::Sender<Bytes>, shard: Rc<Shard>) {
-    if let Some(answer) = submit_to(0, command, &shard).await {
+pub(crate) async fn submit(command: Command, reply: oneshot::Sender<Bytes>, worker: Rc<Worker>) {
+    if let Some(answer) = submit_to(0, command, &worker).await {
         // Whoever asked may be gone; nobody else wants the answer.
         let _ = reply.send(answer);
     }
 }
 
 /// Has one command of the router's own executed, in any database; `None` where it is not answered.
-pub(crate) async fn submit_to(database: u8, command: Command, shard: &Rc<Shard>) -> Option<Bytes> {
-    run_once(database, shard, |client| Client::put(client, command, shard)).await
+pub(crate) async fn submit_to(
+    database: u8,
+    command: Command,
+    worker: &Rc<Worker>,
+) -> Option<Bytes> {
+    run_once(database, worker, |client| Client::put(client, command, worker)).await
 }
 
 /// The same for a step of a rename.
-pub(crate) async fn submit_step(request: &Request, shard: &Rc<Shard>) -> Option<Bytes> {
-    let put = |client: &Rc<Client>| Client::put_step(client, request, shard);
-    run_once(request.rename.database, shard, put).await
+pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
+    let put = |client: &Rc<Client>| Client::put_step(client, request, worker);
+    run_once(request.rename.database, worker, put).await
 }
 
-async fn run_once(database: u8, shard: &Rc<Shard>, put: impl FnOnce(&Rc<Client>)) -> Option<Bytes> {
+async fn run_once(
+    database: u8,
+    worker: &Rc<Worker>,
+    put: impl FnOnce(&Rc<Client>),
+) -> Option<Bytes> {
     let (sender, reply) = oneshot::channel();
-    let client = Client::new(Sink::Once(Some(sender)), &shard.thread);
+    let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
     {
         let mut core = client.core.borrow_mut();
         core.ending = true;
         core.session.enter(database);
     }
     put(&client);
-    run(&client, shard).await;
+    run(&client, worker).await;
     reply.await.ok()
 }
 
-async fn run(client: &Rc<Client>, shard: &Rc<Shard>) {
+async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     let id = client.core.borrow().session.id();
-    shard.client_began(id, client);
+    worker.client_began(id, client);
     let mut timer: Option<Pin<Box<Sleep>>> = None;
     let mut room = READ_BYTES.0;
     let mut has_looked = false;
-    while !poll_fn(|cx| poll(client, shard, &mut timer, &mut room, has_looked, cx)).await {
+    while !poll_fn(|cx| poll(client, worker, &mut timer, &mut room, has_looked, cx)).await {
         // More may have arrived than the runtime has looked for.
         tokio::task::yield_now().await;
         has_looked = true;
@@ -78,14 +86,14 @@ async fn run(client: &Rc<Client>, shard: &Rc<Shard>) {
     if let Some(stream) = stream {
         close(stream, b"").await;
     }
-    shard.client_ended(id);
+    worker.client_ended(id);
 }
 
 /// Ready when the client has ended: true; or when it seems that nothing of it is unanswered and it
 /// is to end at such a moment: false.
 fn poll(
     client: &Rc<Client>,
-    shard: &Rc<Shard>,
+    worker: &Rc<Worker>,
     timer: &mut Option<Pin<Box<Sleep>>>,
     room: &mut usize,
     has_looked: bool,
@@ -96,11 +104,11 @@ fn poll(
     }
     let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
-        let now = shard.thread.now();
-        Client::pump(client, shard, now);
+        let now = worker.thread.now();
+        Client::pump(client, worker, now);
         let core = &mut *client.core.borrow_mut();
         if std::mem::take(&mut has_read) {
-            shard.thread.awake.heard(core.session.id(), core.in_flight, now);
+            worker.thread.awake.heard(core.session.id(), core.in_flight, now);
         }
         let was_full = core.is_full();
         if !core.awaits_exec {
@@ -137,7 +145,7 @@ fn poll(
             Ok(_) => {}
         }
     }
-    if client.core.borrow_mut().look_after_memory(shard.thread.now(), cx).is_err() {
+    if client.core.borrow_mut().look_after_memory(worker.thread.now(), cx).is_err() {
         return Poll::Ready(true);
     }
     cx.waker().wake_by_ref();

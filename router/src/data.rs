@@ -19,10 +19,10 @@ use tokio::time::{Instant, sleep};
 use crate::client_task;
 use crate::rename;
 use crate::script_keeper;
-use crate::shard::Shard;
 use crate::stall_clock::LOOK_EVERY;
 use crate::table::Table;
 use crate::thread::Thread;
+use crate::worker::Worker;
 
 /// Connections that are taken at the end though they were not yet accepted.
 const MAX_WAITING: usize = 1_024;
@@ -47,30 +47,30 @@ impl DataThread {
     /// Runs until it is told to end and its clients are served. Must be inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
         let Self { thread, listener, tables, requests, new_scripts, drain, stays_awake } = self;
-        let shard = Shard::new(thread);
+        let worker = Worker::new(thread);
         let listener = TcpListener::from_std(listener).context("use the listener")?;
-        let following = spawn_local(follow_tables(tables, Rc::clone(&shard)));
+        let following = spawn_local(follow_tables(tables, Rc::clone(&worker)));
         let keeping = new_scripts.map(|new| {
-            let scripts = script_keeper::keep_all(new, Rc::clone(&shard));
-            spawn_local(join(scripts, rename::recover_all(Rc::clone(&shard))))
+            let scripts = script_keeper::keep_all(new, Rc::clone(&worker));
+            spawn_local(join(scripts, rename::recover_all(Rc::clone(&worker))))
         });
-        spawn_local(tick(Rc::clone(&shard)));
+        spawn_local(tick(Rc::clone(&worker)));
         if stays_awake {
-            let thread = Rc::clone(&shard.thread);
+            let thread = Rc::clone(&worker.thread);
             spawn_local(async move { thread.awake.keep(|| thread.now()).await });
         }
-        let requests = spawn_local(take_requests(requests, Rc::clone(&shard)));
+        let requests = spawn_local(take_requests(requests, Rc::clone(&worker)));
         let mut refusals = Refusals::default();
         tokio::select! {
-            () = accept(&listener, &shard, &mut refusals) => {}
+            () = accept(&listener, &worker, &mut refusals) => {}
             () = drain.signaled() => {}
         }
-        take_waiting(&listener, &shard, &mut refusals);
+        take_waiting(&listener, &worker, &mut refusals);
         drop(listener);
-        shard.drain_clients();
-        let wait = shard.thread.config.drain_wait;
+        worker.drain_clients();
+        let wait = worker.thread.config.drain_wait;
         let (busy, limit) = (Instant::now() + wait / 2, Instant::now() + wait);
-        let end_busy = Rc::clone(&shard);
+        let end_busy = Rc::clone(&worker);
         spawn_local(async move {
             tokio::time::sleep_until(busy).await;
             end_busy.end_clients();
@@ -78,7 +78,7 @@ impl DataThread {
         let served = async {
             // Requests end when the HTTP server is gone.
             let _ = requests.await;
-            shard.wait_for_clients().await;
+            worker.wait_for_clients().await;
         };
         if tokio::time::timeout_at(limit, served).await.is_err() {
             tracing::warn!("some clients' commands were not answered in time");
@@ -86,58 +86,58 @@ impl DataThread {
         // Others may go on with this thread.
         following.abort();
         keeping.inspect(|keeping| keeping.abort());
-        shard.leave_servers();
+        worker.leave_servers();
         Ok(())
     }
 }
 
-async fn accept(listener: &TcpListener, shard: &Rc<Shard>, refusals: &mut Refusals) {
+async fn accept(listener: &TcpListener, worker: &Rc<Worker>, refusals: &mut Refusals) {
     let mut acceptor = Acceptor::default();
     loop {
         if let Some((stream, _)) = acceptor.check(listener.accept().await).await {
-            take(stream, shard, refusals);
+            take(stream, worker, refusals);
         }
     }
 }
 
 /// Takes the connections that the system has made already; closing the listener would cut them.
-fn take_waiting(listener: &TcpListener, shard: &Rc<Shard>, refusals: &mut Refusals) {
+fn take_waiting(listener: &TcpListener, worker: &Rc<Worker>, refusals: &mut Refusals) {
     for _ in 0..MAX_WAITING {
         match listener.accept().now_or_never() {
-            Some(Ok((stream, _))) => take(stream, shard, refusals),
+            Some(Ok((stream, _))) => take(stream, worker, refusals),
             Some(Err(_)) | None => return,
         }
     }
 }
 
-fn take(stream: TcpStream, shard: &Rc<Shard>, refusals: &mut Refusals) {
-    if shard.thread.client_began() {
-        spawn_local(client_task::serve(stream, Rc::clone(shard)));
+fn take(stream: TcpStream, worker: &Rc<Worker>, refusals: &mut Refusals) {
+    if worker.thread.client_began() {
+        spawn_local(client_task::serve(stream, Rc::clone(worker)));
     } else {
-        refusals.refuse(stream, shard.thread.config.clients_max, TOO_MANY_CLIENTS);
+        refusals.refuse(stream, worker.thread.config.clients_max, TOO_MANY_CLIENTS);
     }
 }
 
-async fn follow_tables(mut tables: watch::Receiver<Arc<Table>>, shard: Rc<Shard>) {
+async fn follow_tables(mut tables: watch::Receiver<Arc<Table>>, worker: Rc<Worker>) {
     loop {
         let table = Arc::clone(&tables.borrow_and_update());
-        shard.install(table);
+        worker.install(table);
         if tables.changed().await.is_err() {
             return;
         }
     }
 }
 
-async fn tick(shard: Rc<Shard>) {
-    let period = LOOK_EVERY.min(shard.thread.config.server_wait / 4).max(Duration::from_millis(1));
-    while !shard.has_left() {
+async fn tick(worker: Rc<Worker>) {
+    let period = LOOK_EVERY.min(worker.thread.config.server_wait / 4).max(Duration::from_millis(1));
+    while !worker.has_left() {
         sleep(period).await;
-        shard.tick();
+        worker.tick();
     }
 }
 
-async fn take_requests(mut requests: mpsc::Receiver<Request>, shard: Rc<Shard>) {
+async fn take_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>) {
     while let Some((command, reply)) = requests.recv().await {
-        spawn_local(client_task::submit(command, reply, Rc::clone(&shard)));
+        spawn_local(client_task::submit(command, reply, Rc::clone(&worker)));
     }
 }

@@ -18,11 +18,11 @@ use crate::merge::Gather;
 use crate::rename;
 use crate::route::{Route, route};
 use crate::scripts::{self, Naming};
-use crate::shard::{Owned, Shard};
 use crate::transaction::work_of;
 use crate::upstream::{Destination, Upstream};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
+use crate::worker::{Owned, Worker};
 
 const ONE_DATABASE: &str = "ERR there is database 0 alone until every server has been upgraded";
 /// Attempts after which a command is sent to a server although the table says that it is frozen:
@@ -31,16 +31,16 @@ const ATTEMPTS_BY_TABLE: u32 = 4;
 
 impl Client {
     /// Sends everything that can be sent now.
-    pub(crate) fn pump(client: &Rc<Self>, shard: &Rc<Shard>, now: Instant) {
+    pub(crate) fn pump(client: &Rc<Self>, worker: &Rc<Worker>, now: Instant) {
         let core = &mut *client.core.borrow_mut();
-        while !core.dead && core.go_on(client, shard, now) && !core.is_full() {
+        while !core.dead && core.go_on(client, worker, now) && !core.is_full() {
             if core.ending && core.input.is_empty() && core.ahead.is_empty() {
                 break;
             }
             match core.decoder.decode(&mut core.input) {
                 Ok(None) if core.ahead.refill(&mut core.input) => {}
                 Ok(None) => break,
-                Ok(Some(Decoded::Command(command))) => core.accept(client, command, shard, now),
+                Ok(Some(Decoded::Command(command))) => core.accept(client, command, worker, now),
                 Ok(Some(Decoded::Refused(refusal))) => {
                     core.session.refuse_command();
                     core.push_reply(|out| refusal.encode(out));
@@ -55,24 +55,24 @@ impl Client {
     }
 
     /// Takes one command that did not come over the connection.
-    pub(crate) fn put(client: &Rc<Self>, command: Command, shard: &Rc<Shard>) {
-        client.core.borrow_mut().accept(client, command, shard, shard.thread.now());
+    pub(crate) fn put(client: &Rc<Self>, command: Command, worker: &Rc<Worker>) {
+        client.core.borrow_mut().accept(client, command, worker, worker.thread.now());
     }
 
     /// Takes one step of a rename.
-    pub(crate) fn put_step(client: &Rc<Self>, request: &Request, shard: &Rc<Shard>) {
+    pub(crate) fn put_step(client: &Rc<Self>, request: &Request, worker: &Rc<Worker>) {
         let core = &mut *client.core.borrow_mut();
         core.overtakes = true;
         let (hash, [key, _]) = (core.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, several: false, sent: false };
-        core.begin(client, hash.database, 0, work, shard, shard.thread.now());
+        core.begin(client, hash.database, 0, work, worker, worker.thread.now());
     }
 }
 
 impl Core {
     /// Whether new commands may be sent; what waits is sent first.
-    fn go_on(&mut self, client: &Rc<Client>, shard: &Rc<Shard>, now: Instant) -> bool {
+    fn go_on(&mut self, client: &Rc<Client>, worker: &Rc<Worker>, now: Instant) -> bool {
         let changed = self.generation != self.thread.generation();
         if (self.stalled || changed) && self.in_flight > 0 {
             self.stalled = true;
@@ -95,7 +95,7 @@ impl Core {
         }
         let mut place = 0;
         while place < self.slots.len() {
-            match self.attempt(client, place, shard, now) {
+            match self.attempt(client, place, worker, now) {
                 Attempt::Sent => place += 1,
                 // Its answer may have let it, and others behind it, go.
                 Attempt::Answered => place = 0,
@@ -113,7 +113,7 @@ impl Core {
         &mut self,
         client: &Rc<Client>,
         place: usize,
-        shard: &Rc<Shard>,
+        worker: &Rc<Worker>,
         now: Instant,
     ) -> Attempt {
         let Some(slot) = self.slots.get_mut(place) else { return Attempt::Sent };
@@ -142,7 +142,7 @@ impl Core {
         if self.in_flight > 0 && (is_alone || slot.is_hindered(&self.in_flight_keys)) {
             return Attempt::Waits;
         }
-        let Err(why) = self.send(client, place, shard, now) else { return sent };
+        let Err(why) = self.send(client, place, worker, now) else { return sent };
         if let Some(slot) = self.slots.get_mut(place) {
             slot.park(why, now);
         }
@@ -151,11 +151,11 @@ impl Core {
         Attempt::Waits
     }
 
-    fn accept(&mut self, client: &Rc<Client>, command: Command, shard: &Rc<Shard>, now: Instant) {
+    fn accept(&mut self, client: &Rc<Client>, command: Command, worker: &Rc<Worker>, now: Instant) {
         self.thread.counters.commands.add_one();
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
-                self.accept_naming(client, Naming::Transaction(transaction), shard, now);
+                self.accept_naming(client, Naming::Transaction(transaction), worker, now);
                 self.awaits_exec = self.in_flight > 0;
                 return;
             }
@@ -175,7 +175,7 @@ impl Core {
                 return self.push_reply(|out| encode::error(out, ONE_DATABASE));
             }
             Route::Local(spec) if spec.id != Id::Script => {
-                return self.answer_here(spec, &command, shard);
+                return self.answer_here(spec, &command, worker);
             }
             Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
             Route::Unlisted => return self.answer_unlisted(&command),
@@ -184,7 +184,7 @@ impl Core {
                 Work::One { frame: command.into_raw(), point, writes, several, sent: false }
             }
             Route::Local(_) | Route::One { .. } => {
-                return self.accept_naming(client, Naming::Command(command), shard, now);
+                return self.accept_naming(client, Naming::Command(command), worker, now);
             }
             Route::Gather(spec) if let Err(error) = spec.check_keys(&command) => {
                 return self.push_reply(|out| encode::error(out, &error));
@@ -198,7 +198,7 @@ impl Core {
                 Work::Walk(walk)
             }
         };
-        self.begin(client, hash.database, len, work, shard, now);
+        self.begin(client, hash.database, len, work, worker, now);
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -216,7 +216,7 @@ impl Core {
         &mut self,
         client: &Rc<Client>,
         naming: Naming,
-        shard: &Rc<Shard>,
+        worker: &Rc<Worker>,
         now: Instant,
     ) {
         let (len, hash) = (naming.n_bytes(), self.key_hash());
@@ -225,10 +225,10 @@ impl Core {
             let hash = KeyHash { database: scripts::DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
             let work = Work::Lookup { gather, then: Box::new(naming) };
-            return self.begin(client, hash.database, len, work, shard, now);
+            return self.begin(client, hash.database, len, work, worker, now);
         }
         match self.work_of(naming) {
-            Ok((database, work)) => self.begin(client, database, len, work, shard, now),
+            Ok((database, work)) => self.begin(client, database, len, work, worker, now),
             Err(reply) => self.answer_with(&reply, false),
         }
     }
@@ -290,23 +290,23 @@ impl Core {
         database: u8,
         len: usize,
         mut work: Work,
-        shard: &Rc<Shard>,
+        worker: &Rc<Worker>,
         now: Instant,
     ) {
         work.enter(database);
         // That of a script may be longer than what the client sent.
         let len = if let Work::One { frame, .. } = &work { frame.len() } else { len };
         self.push_slot(database, len, work);
-        let attempt = self.attempt(client, self.slots.len() - 1, shard, now);
+        let attempt = self.attempt(client, self.slots.len() - 1, worker, now);
         self.stalled |= matches!(attempt, Attempt::Waits);
     }
 
-    fn answer_here(&mut self, spec: &'static CommandSpec, command: &Command, shard: &Shard) {
+    fn answer_here(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
         let outcome = match spec.kind {
             Kind::Server if spec.id == Id::SlowLog => {
                 self.thread.metrics.slow_log().answer(command)
             }
-            Kind::Server => answer_about_server(spec.id, command, &shard.facts()),
+            Kind::Server => answer_about_server(spec.id, command, &worker.facts()),
             _ => self.answer_about_connection(spec.id, command),
         };
         self.answer_with(&outcome.unwrap_or_else(Reply::Error), spec.id == Id::Quit);
@@ -359,7 +359,7 @@ impl Core {
         &mut self,
         client: &Rc<Client>,
         place: usize,
-        shard: &Rc<Shard>,
+        worker: &Rc<Worker>,
         now: Instant,
     ) -> Result<(), WaitReason> {
         let by_table = self.attempts < ATTEMPTS_BY_TABLE;
@@ -374,7 +374,7 @@ impl Core {
         match work {
             Work::Done(_) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
-                let upstream = shard.owner(*point, by_table)?.upstream.link(apart);
+                let upstream = worker.owner(*point, by_table)?.upstream.link(apart);
                 if self.overtakes {
                     upstream.check_open()?;
                 } else {
@@ -387,14 +387,14 @@ impl Core {
             }
             Work::Rename(command) => {
                 if let Some(command) = command.take() {
-                    let shard = Rc::clone(shard);
-                    spawn_local(rename::carry_out(*command, *database, to(0), shard));
+                    let worker = Rc::clone(worker);
+                    spawn_local(rename::carry_out(*command, *database, to(0), worker));
                     self.in_flight += 1;
                 }
                 Ok(())
             }
             Work::Gather(gather) | Work::Lookup { gather, .. } => {
-                let (groups, result) = group(gather, shard, by_table, apart);
+                let (groups, result) = group(gather, worker, by_table, apart);
                 for (upstream, keys) in groups.into_values() {
                     if keys.len() > 1 {
                         let points = keys.iter().map(|key| gather.point(*key));
@@ -410,7 +410,7 @@ impl Core {
             }
             Work::Walk(walk) => {
                 while let Some(start) = walk.next_start() {
-                    let Owned { upstream, range, .. } = shard.owner(start, by_table)?;
+                    let Owned { upstream, range, .. } = worker.owner(start, by_table)?;
                     let upstream = upstream.link(apart);
                     upstream.check_range(&range)?;
                     if let Some((part, mut frame)) = walk.take_piece(range.last()) {
@@ -443,14 +443,14 @@ type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
 /// Takes the unsent keys, by server. Those that have to wait are left, and why is told.
 fn group(
     gather: &mut Gather,
-    shard: &Shard,
+    worker: &Worker,
     by_table: bool,
     apart: bool,
 ) -> (Groups, Result<(), WaitReason>) {
     let (mut groups, mut waiting, mut result) = (Groups::new(), Vec::new(), Ok(()));
     for key in gather.take_unsent() {
         let point = gather.point(key);
-        let found = shard.owner(point, by_table).and_then(|Owned { node, upstream, .. }| {
+        let found = worker.owner(point, by_table).and_then(|Owned { node, upstream, .. }| {
             let upstream = upstream.link(apart);
             upstream.check(point)?;
             groups.entry(node).or_insert_with(|| (upstream, Vec::new())).1.push(key);

@@ -17,10 +17,10 @@ use crate::client::{Client, Sink};
 use crate::metrics::Metrics;
 use crate::route::{Route, route};
 use crate::scripts::SharedScripts;
-use crate::shard::Shard;
 use crate::table::{Node, NodeIndex, Owner, Table};
 use crate::thread::Thread;
 use crate::upstream::Upstream;
+use crate::worker::Worker;
 use crate::{Config, Source};
 
 /// Room for the next read.
@@ -28,7 +28,7 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// A data thread, one client of it, and its connections to servers.
 pub struct Relay {
-    shard: Rc<Shard>,
+    worker: Rc<Worker>,
     client: Rc<Client>,
     servers: Vec<Server>,
     now: Instant,
@@ -60,7 +60,7 @@ impl Relay {
         let config = Arc::new(Config { threads: 1, ..config });
         let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_wait));
         let metrics = Arc::new(metrics.expect("one thread is not too many"));
-        let shard = Shard::new(Thread::new(
+        let worker = Worker::new(Thread::new(
             0,
             config,
             metrics,
@@ -69,16 +69,16 @@ impl Relay {
         ));
         let tasks = LocalSet::new();
         let inside = tasks.enter();
-        shard.install(Arc::new(table(document)));
+        worker.install(Arc::new(table(document)));
         drop(inside);
-        let servers = shard.upstreams().into_iter().map(|upstream| Server {
+        let servers = worker.upstreams().into_iter().map(|upstream| Server {
             upstream,
-            decoder: ReplyDecoder::new(shard.thread.reply_limits()),
+            decoder: ReplyDecoder::new(worker.thread.reply_limits()),
             input: BytesMut::new(),
         });
         let servers = servers.collect();
-        let client = Client::new(Sink::Once(None), &shard.thread);
-        Self { shard, client, servers, now: Instant::now(), _tasks: tasks }
+        let client = Client::new(Sink::Once(None), &worker.thread);
+        Self { worker, client, servers, now: Instant::now(), _tasks: tasks }
     }
 
     /// Which server a command with one key goes to.
@@ -87,9 +87,9 @@ impl Relay {
             command,
             KeyHash::default(),
             || Point::MIN,
-            self.shard.thread.config.keys_reply_bytes_max,
+            self.worker.thread.config.keys_reply_bytes_max,
         ) {
-            Route::One { point, .. } => self.shard.owner(point, true).ok().map(|owned| owned.node),
+            Route::One { point, .. } => self.worker.owner(point, true).ok().map(|owned| owned.node),
             _ => None,
         }
     }
@@ -136,7 +136,7 @@ impl Relay {
         core.input.reserve(READ_BYTES);
         core.input.extend_from_slice(bytes);
         drop(core);
-        Client::pump(&self.client, &self.shard, self.now);
+        Client::pump(&self.client, &self.worker, self.now);
     }
 
     fn answer(&mut self, replies: &[Bytes]) {

@@ -28,7 +28,6 @@ mod route;
 mod script_keeper;
 mod scripts;
 mod server_connection;
-mod shard;
 #[cfg(feature = "simulation")]
 pub mod simulated;
 mod stall_clock;
@@ -38,6 +37,7 @@ mod transaction;
 mod upstream;
 mod wait_reason;
 mod walk;
+mod worker;
 
 pub use app::{Router, run, run_beside_others};
 pub use config::{Config, Source};

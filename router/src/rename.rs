@@ -17,8 +17,8 @@ use crate::client;
 use crate::client_task::submit_step;
 use crate::error_replies::{NOT_UNDERSTOOD, is_outcome_unknown};
 use crate::merge::OK;
-use crate::shard::Shard;
 use crate::upstream::Destination;
+use crate::worker::Worker;
 
 /// The longest pause after an aborted attempt. It is random, so that two renames that need each
 /// other's keys do not collide again.
@@ -34,13 +34,13 @@ const NOT_UPGRADED: &str = "TRYAGAIN a server is not upgraded yet, and cannot re
 const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
 /// Carries out a RENAME and answers it.
-pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, shard: Rc<Shard>) {
+pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
     let [source, target] = [1, 2].map(|place| command.arg(place).unwrap_or_default().to_vec());
-    let (thread, rename) = (&shard.thread, Rename { id: 0, database, source, target });
+    let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });
     let began = thread.now();
     let value = loop {
         let attempt = Attempt::new(Rename { id: OsRng.next_u64(), ..rename.clone() });
-        match run(attempt, &shard).await {
+        match run(attempt, &worker).await {
             Outcome::Renamed => break OK,
             Outcome::NoSuchKey => break Value::Error(NO_SUCH_KEY.into()),
             Outcome::Failed(Failure::Refused(text) | Failure::Unknown(text)) => {
@@ -63,16 +63,16 @@ pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, s
 
 /// Finishes the renames that servers report as abandoned, until it is dropped. Several routers may
 /// finish the same one.
-pub(crate) async fn recover_all(shard: Rc<Shard>) {
+pub(crate) async fn recover_all(worker: Rc<Worker>) {
     let under_way = Rc::new(RefCell::new(BTreeSet::new()));
     loop {
         sleep(RECOVERY_PAUSE).await;
-        for rename in shard.abandoned_renames() {
+        for rename in worker.abandoned_renames() {
             let id = rename.id;
             if under_way.borrow_mut().insert(id) {
-                let (shard, under_way) = (Rc::clone(&shard), Rc::clone(&under_way));
+                let (worker, under_way) = (Rc::clone(&worker), Rc::clone(&under_way));
                 spawn_local(async move {
-                    let outcome = run(Attempt::recover(rename), &shard).await;
+                    let outcome = run(Attempt::recover(rename), &worker).await;
                     tracing::debug!(id, ?outcome, "tried to finish an abandoned rename");
                     under_way.borrow_mut().remove(&id);
                 });
@@ -82,14 +82,14 @@ pub(crate) async fn recover_all(shard: Rc<Shard>) {
 }
 
 /// Runs an attempt until its outcome is known. Its last step goes on in the background.
-async fn run(mut attempt: Attempt, shard: &Rc<Shard>) -> Outcome {
+async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> Outcome {
     loop {
         match (attempt.outcome(), attempt.request()) {
-            (None, Some(request)) => attempt = attempt.advance(send(&request, shard).await),
+            (None, Some(request)) => attempt = attempt.advance(send(&request, worker).await),
             (outcome, last) => {
                 if let Some(request) = last {
-                    let shard = Rc::clone(shard);
-                    spawn_local(async move { send(&request, &shard).await });
+                    let worker = Rc::clone(worker);
+                    spawn_local(async move { send(&request, &worker).await });
                 }
                 return outcome.cloned().unwrap_or(Outcome::Aborted);
             }
@@ -97,8 +97,8 @@ async fn run(mut attempt: Attempt, shard: &Rc<Shard>) -> Outcome {
     }
 }
 
-async fn send(request: &Request, shard: &Rc<Shard>) -> Result<Answer, Failure> {
-    let reply = submit_step(request, shard).await.ok_or(Failure::Unknown(STOPPING.into()))?;
+async fn send(request: &Request, worker: &Rc<Worker>) -> Result<Answer, Failure> {
+    let reply = submit_step(request, worker).await.ok_or(Failure::Unknown(STOPPING.into()))?;
     match Value::parse(&reply) {
         Ok(Value::Error(text)) => Err(failure(text)),
         Ok(value) => Answer::parse(&value).ok_or(Failure::Unknown(NOT_UNDERSTOOD)),

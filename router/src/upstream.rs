@@ -47,7 +47,7 @@ pub(crate) struct Upstream {
     /// Whether the server is known to be at another address: whatever is at this one has ended, or
     /// does not know that it should have.
     has_moved: Cell<bool>,
-    /// Set by the shard's clock: the connection has to be closed.
+    /// Set by the worker's clock: the connection has to be closed.
     silent: Cell<bool>,
     /// Clients with answers that are not written yet.
     answered: RefCell<Vec<Rc<Client>>>,

@@ -28,8 +28,8 @@ pub(crate) struct Owned {
     pub(crate) range: RingRange,
 }
 
-/// See the module.
-pub(crate) struct Shard {
+/// The state of one router thread.
+pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
@@ -40,7 +40,7 @@ pub(crate) struct Shard {
     sampler: RefCell<Sampler>,
 }
 
-impl Shard {
+impl Worker {
     /// Knows no server yet.
     pub(crate) fn new(thread: Thread) -> Rc<Self> {
         Rc::new(Self {
