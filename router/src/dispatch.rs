@@ -29,18 +29,26 @@ const ONE_DATABASE: &str = "ERR there is database 0 alone until every server has
 /// the table may be old, the server knows.
 const ATTEMPTS_BY_TABLE: u32 = 4;
 
+/// The arguments that stay the same while a batch of one client's commands is dispatched.
+struct Turn<'a> {
+    client: &'a Rc<Client>,
+    worker: &'a Rc<Worker>,
+    now: Instant,
+}
+
 impl Client {
     /// Sends everything that can be sent now.
     pub(crate) fn pump(client: &Rc<Self>, worker: &Rc<Worker>, now: Instant) {
         let core = &mut *client.core.borrow_mut();
-        while !core.dead && core.go_on(client, worker, now) && !core.is_full() {
+        let turn = &Turn { client, worker, now };
+        while !core.dead && core.go_on(turn) && !core.is_full() {
             if core.ending && core.input.is_empty() && core.ahead.is_empty() {
                 break;
             }
             match core.decoder.decode(&mut core.input) {
                 Ok(None) if core.ahead.refill(&mut core.input) => {}
                 Ok(None) => break,
-                Ok(Some(Decoded::Command(command))) => core.accept(client, command, worker, now),
+                Ok(Some(Decoded::Command(command))) => core.accept(command, turn),
                 Ok(Some(Decoded::Refused(refusal))) => {
                     core.session.refuse_command();
                     core.push_reply(|out| refusal.encode(out));
@@ -56,7 +64,8 @@ impl Client {
 
     /// Takes one command that did not come over the connection.
     pub(crate) fn put(client: &Rc<Self>, command: Command, worker: &Rc<Worker>) {
-        client.core.borrow_mut().accept(client, command, worker, worker.thread.now());
+        let turn = &Turn { client, worker, now: worker.thread.now() };
+        client.core.borrow_mut().accept(command, turn);
     }
 
     /// Takes one step of a rename.
@@ -66,13 +75,13 @@ impl Client {
         let (hash, [key, _]) = (core.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, several: false, sent: false };
-        core.begin(client, hash.database, 0, work, worker, worker.thread.now());
+        core.begin(hash.database, 0, work, &Turn { client, worker, now: worker.thread.now() });
     }
 }
 
 impl Core {
     /// Whether new commands may be sent; what waits is sent first.
-    fn go_on(&mut self, client: &Rc<Client>, worker: &Rc<Worker>, now: Instant) -> bool {
+    fn go_on(&mut self, turn: &Turn) -> bool {
         let changed = self.generation != self.thread.generation();
         if (self.stalled || changed) && self.in_flight > 0 {
             self.stalled = true;
@@ -89,13 +98,13 @@ impl Core {
         if !self.stalled {
             return true;
         }
-        let due = self.retry_at.is_none_or(|at| at <= now);
+        let due = self.retry_at.is_none_or(|at| at <= turn.now);
         if !due && !changed {
             return false;
         }
         let mut place = 0;
         while place < self.slots.len() {
-            match self.attempt(client, place, worker, now) {
+            match self.attempt(place, turn) {
                 Attempt::Sent => place += 1,
                 // Its answer may have let it, and others behind it, go.
                 Attempt::Answered => place = 0,
@@ -109,13 +118,7 @@ impl Core {
 
     /// Sends what is unsent of the command at this place, if its turn has come. If it has waited
     /// too long, it gets an error instead.
-    fn attempt(
-        &mut self,
-        client: &Rc<Client>,
-        place: usize,
-        worker: &Rc<Worker>,
-        now: Instant,
-    ) -> Attempt {
+    fn attempt(&mut self, place: usize, turn: &Turn) -> Attempt {
         let Some(slot) = self.slots.get_mut(place) else { return Attempt::Sent };
         let is_alone = slot.goes_alone();
         let sent = if is_alone { Attempt::Waits } else { Attempt::Sent };
@@ -123,9 +126,9 @@ impl Core {
             return sent;
         }
         if let Some(parked) = &slot.parked
-            && parked.since + slot.patience(self.thread.refusal_wait()) <= now
+            && parked.since + slot.patience(self.thread.refusal_wait()) <= turn.now
         {
-            let error = parked.why.error(now - parked.since);
+            let error = parked.why.error(turn.now - parked.since);
             let failed = slot.fail(error, &mut self.session);
             self.attempts = 0;
             if self.is_gone && failed.is_some() {
@@ -142,20 +145,20 @@ impl Core {
         if self.in_flight > 0 && (is_alone || slot.is_hindered(&self.in_flight_keys)) {
             return Attempt::Waits;
         }
-        let Err(why) = self.send(client, place, worker, now) else { return sent };
+        let Err(why) = self.send(place, turn) else { return sent };
         if let Some(slot) = self.slots.get_mut(place) {
-            slot.park(why, now);
+            slot.park(why, turn.now);
         }
         self.attempts = self.attempts.max(1);
-        self.stall(now);
+        self.stall(turn.now);
         Attempt::Waits
     }
 
-    fn accept(&mut self, client: &Rc<Client>, command: Command, worker: &Rc<Worker>, now: Instant) {
+    fn accept(&mut self, command: Command, turn: &Turn) {
         self.thread.counters.commands.add_one();
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
-                self.accept_naming(client, Naming::Transaction(transaction), worker, now);
+                self.accept_naming(Naming::Transaction(transaction), turn);
                 self.awaits_exec = self.in_flight > 0;
                 return;
             }
@@ -175,7 +178,7 @@ impl Core {
                 return self.push_reply(|out| encode::error(out, ONE_DATABASE));
             }
             Route::Local(spec) if spec.id != Id::Script => {
-                return self.answer_here(spec, &command, worker);
+                return self.answer_here(spec, &command, turn.worker);
             }
             Route::Refuse(error) => return self.push_reply(|out| encode::error(out, &error)),
             Route::Unlisted => return self.answer_unlisted(&command),
@@ -184,7 +187,7 @@ impl Core {
                 Work::One { frame: command.into_raw(), point, writes, several, sent: false }
             }
             Route::Local(_) | Route::One { .. } => {
-                return self.accept_naming(client, Naming::Command(command), worker, now);
+                return self.accept_naming(Naming::Command(command), turn);
             }
             Route::Gather(spec) if let Err(error) = spec.check_keys(&command) => {
                 return self.push_reply(|out| encode::error(out, &error));
@@ -198,7 +201,7 @@ impl Core {
                 Work::Walk(walk)
             }
         };
-        self.begin(client, hash.database, len, work, worker, now);
+        self.begin(hash.database, len, work, turn);
     }
 
     fn route(&self, command: &Command) -> Route {
@@ -212,23 +215,17 @@ impl Core {
     }
 
     /// Takes what may name scripts. Those that are not known here are looked for first.
-    fn accept_naming(
-        &mut self,
-        client: &Rc<Client>,
-        naming: Naming,
-        worker: &Rc<Worker>,
-        now: Instant,
-    ) {
+    fn accept_naming(&mut self, naming: Naming, turn: &Turn) {
         let (len, hash) = (naming.n_bytes(), self.key_hash());
         let lookups = self.thread.scripts.lookups(&naming);
         if !lookups.is_empty() && self.thread.takes_databases() {
             let hash = KeyHash { database: scripts::DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
             let work = Work::Lookup { gather, then: Box::new(naming) };
-            return self.begin(client, hash.database, len, work, worker, now);
+            return self.begin(hash.database, len, work, turn);
         }
         match self.work_of(naming) {
-            Ok((database, work)) => self.begin(client, database, len, work, worker, now),
+            Ok((database, work)) => self.begin(database, len, work, turn),
             Err(reply) => self.answer_with(&reply, false),
         }
     }
@@ -284,20 +281,12 @@ impl Core {
         true
     }
 
-    fn begin(
-        &mut self,
-        client: &Rc<Client>,
-        database: u8,
-        len: usize,
-        mut work: Work,
-        worker: &Rc<Worker>,
-        now: Instant,
-    ) {
+    fn begin(&mut self, database: u8, len: usize, mut work: Work, turn: &Turn) {
         work.enter(database);
         // That of a script may be longer than what the client sent.
         let len = if let Work::One { frame, .. } = &work { frame.len() } else { len };
         self.push_slot(database, len, work);
-        let attempt = self.attempt(client, self.slots.len() - 1, worker, now);
+        let attempt = self.attempt(self.slots.len() - 1, turn);
         self.stalled |= matches!(attempt, Attempt::Waits);
     }
 
@@ -355,13 +344,8 @@ impl Core {
     }
 
     /// Sends what is unsent of the command at this place, as much of it as can be.
-    fn send(
-        &mut self,
-        client: &Rc<Client>,
-        place: usize,
-        worker: &Rc<Worker>,
-        now: Instant,
-    ) -> Result<(), WaitReason> {
+    fn send(&mut self, place: usize, turn: &Turn) -> Result<(), WaitReason> {
+        let &Turn { client, worker, now } = turn;
         let by_table = self.attempts < ATTEMPTS_BY_TABLE;
         let apart = self.goes_apart(place);
         let sequence = self.first + place as u64;
