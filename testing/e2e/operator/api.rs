@@ -102,3 +102,8 @@ pub(crate) fn within(namespace: &str, kind: &str, name: &str) -> String {
     let path = format!("/{group}/namespaces/{namespace}/{kind}");
     if name.is_empty() { path } else { format!("{path}/{name}") }
 }
+
+/// The string in a JSON value, or an empty string if it holds none.
+pub(crate) fn text(value: &Value) -> String {
+    value.as_str().unwrap_or_default().to_owned()
+}

@@ -12,14 +12,13 @@ use e2e::{http, wait};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
-use crate::api::{Api, within};
+use crate::api::{Api, text, within};
 use crate::data::{Data, patience};
-use crate::fields::Trial;
 use crate::judge::Fate;
-use crate::kubelet::{Kubelet, lock, text};
+use crate::kubelet::Kubelet;
+use crate::lock;
 use crate::process::Operator;
 use crate::proxy::Proxy;
-use crate::run::Task;
 use crate::workflow::{Case, Change, REPLACE_AFTER, Stand};
 
 /// The name of every cluster.
@@ -121,40 +120,6 @@ impl Bench {
             // Odd, so that the API server writes it as it is given.
             mebibytes: 1025,
         })
-    }
-
-    /// Tries something; `references` tell how each change ends where nothing goes wrong.
-    pub(crate) async fn try_out(
-        &mut self,
-        task: &Task,
-        references: &BTreeMap<&'static str, Seen>,
-    ) -> anyhow::Result<Seen> {
-        let trial = match task {
-            Task::Case(case) => return self.run(*case, references.get(case.workflow.name)).await,
-            Task::Restarts(times) => return self.restart(*times).await.map(|()| Seen::default()),
-            Task::Settled(at) => return self.restart_settled(*at).await.map(|()| Seen::default()),
-            Task::Trial(_, trial) => trial,
-        };
-        self.bring(Stand::Servers(3)).await.context("before it")?;
-        match trial {
-            Trial::Change { out, back, reason } => {
-                self.patch_spec(out.clone()).await?;
-                if let Some(reason) = reason {
-                    self.wait_reason(reason).await?;
-                } else {
-                    let servers = u32::try_from(out["replicas"].as_u64().unwrap_or(3))?;
-                    let stand = if out["copies"] == 3 { Stand::Replicated } else { Stand::Servers };
-                    self.settle(stand(servers), None).await?;
-                    self.require_quiet().await?;
-                }
-                self.patch_spec(back.clone()).await.context("back")?;
-            }
-            Trial::Story(story) => self.live_through(*story).await?,
-        }
-        let expected = references.get("create").map(|created| &created.form);
-        let form = self.settle(Stand::Servers(3), expected).await.context("back")?;
-        self.require_sound().await.context("back")?;
-        Ok(Seen { form, ..Seen::default() })
     }
 
     /// Brings the cluster to where the case begins, without a fault, and makes the change.

@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use crate::api::{BYSTANDER, within};
 use crate::bench::{Bench, COMES_WITHIN};
-use crate::pod::NOWHERE;
+use crate::lifecycle::NOWHERE;
 
 /// How long a status may take to follow a change before the cluster counts as ignored.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);

@@ -13,8 +13,8 @@ use std::time::Instant;
 
 use serde_json::Value;
 
-use crate::api::{Api, within};
-use crate::kubelet::{lock, text};
+use crate::api::{Api, text, within};
+use crate::lock;
 use crate::workflow::REPLACE_AFTER;
 
 /// What a server last said of itself.

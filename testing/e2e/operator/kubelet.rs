@@ -8,7 +8,7 @@ use std::fmt::Debug;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use anyhow::Context;
@@ -22,9 +22,9 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::sync::watch;
 
-use crate::api::{Api, within};
+use crate::api::{Api, text, within};
 use crate::judge::{Fate, Judge};
-use crate::pod::look_after;
+use crate::lock;
 
 /// The node of all routers. It never has a server, so it is free for any replacement.
 pub(crate) const MACHINE: &str = "bench";
@@ -35,6 +35,9 @@ const VOLUMES: &str = "/api/v1/persistentvolumes";
 const HOSTNAME: &str = "kubernetes.io/hostname";
 /// The labels of what is looked after.
 const LABEL: &str = "ringkv.dev/cluster";
+
+/// Starts the task that runs a pod, given a channel with the latest version of the pod object.
+type StartPod = fn(Arc<Kubelet>, watch::Receiver<Value>);
 
 /// The kubelet.
 pub(crate) struct Kubelet {
@@ -71,8 +74,9 @@ impl Kubelet {
     }
 
     /// Looks after every pod and claim of a cluster, until the task is aborted.
-    pub(crate) async fn run(self: Arc<Self>) -> anyhow::Result<()> {
-        let pods = self.watch::<Pod>(|kubelet, pod, is_gone| kubelet.pod_event(pod, is_gone));
+    pub(crate) async fn run(self: Arc<Self>, start: StartPod) -> anyhow::Result<()> {
+        let pods =
+            self.watch::<Pod>(|kubelet, pod, is_gone| kubelet.pod_event(pod, is_gone, start));
         let claims = self.watch::<PersistentVolumeClaim>(|kubelet, claim, is_gone| {
             tokio::spawn(Arc::clone(kubelet).claim_event(claim, is_gone));
         });
@@ -107,7 +111,7 @@ impl Kubelet {
         events.await
     }
 
-    fn pod_event(self: &Arc<Self>, pod: Value, is_gone: bool) {
+    fn pod_event(self: &Arc<Self>, pod: Value, is_gone: bool, start: StartPod) {
         let uid = text(&pod["metadata"]["uid"]);
         let mut pods = lock(&self.pods);
         if is_gone {
@@ -117,7 +121,7 @@ impl Kubelet {
         } else {
             let (sender, changes) = watch::channel(pod);
             pods.insert(uid, sender);
-            tokio::spawn(look_after(Arc::clone(self), changes));
+            start(Arc::clone(self), changes);
         }
     }
 
@@ -236,12 +240,4 @@ impl Kubelet {
 /// The node that has the volume of a claim.
 pub(crate) fn node_of(claim_uid: &str) -> String {
     format!("node-{claim_uid}")
-}
-
-pub(crate) fn text(value: &Value) -> String {
-    value.as_str().unwrap_or_default().to_owned()
-}
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -11,6 +11,7 @@ mod data;
 mod fields;
 mod judge;
 mod kubelet;
+mod lifecycle;
 mod options;
 mod plan;
 mod pod;
@@ -21,7 +22,10 @@ mod run;
 mod scale;
 mod server;
 mod stories;
+mod task;
 mod workflow;
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context;
 use clap::Parser as _;
@@ -30,4 +34,9 @@ fn main() -> anyhow::Result<()> {
     let options = options::Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     runtime.context("no runtime")?.block_on(run::run(&options))
+}
+
+/// Locks a mutex, even if a thread panicked while it held the lock.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Shell. One pod from its beginning to its end, as a scheduler and a kubelet see to it.
+//! Shell. A pod object on the API server: watches it, binds it to a node and reports its status.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,14 +7,11 @@ use anyhow::Context;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::api::within;
-use crate::kubelet::{Kubelet, MACHINE, node_of, text};
-use crate::server;
+use crate::api::{text, within};
+use crate::kubelet::Kubelet;
 
 /// How often a claim, a secret and a process are looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-/// In the name of an image, or as what is asked of a machine: nobody has it.
-pub(crate) const NOWHERE: &str = "nowhere";
 
 /// A pod that is looked after.
 pub(crate) struct Pod {
@@ -27,62 +24,12 @@ pub(crate) struct Pod {
     changes: watch::Receiver<Value>,
 }
 
-/// Looks after a pod until it is gone.
-pub(crate) async fn look_after(kubelet: Arc<Kubelet>, changes: watch::Receiver<Value>) {
-    let object = changes.borrow().clone();
-    let metadata = &object["metadata"];
-    let mut pod = Pod {
-        kubelet,
-        namespace: text(&metadata["namespace"]),
-        name: text(&metadata["name"]),
-        uid: text(&metadata["uid"]),
-        object: object.clone(),
-        changes,
-    };
-    if let Err(error) = pod.run().await {
-        pod.kubelet.judge.accuse(&object, &format!("the kubelet failed: {error:#}"));
-    }
-}
-
 impl Pod {
-    async fn run(&mut self) -> anyhow::Result<()> {
-        let spec = &self.object["spec"];
-        let container = &spec["containers"][0];
-        let mut asked = spec["nodeSelector"].as_object().into_iter().flatten();
-        // The API server writes 1000 so.
-        let is_large = text(&container["resources"]["requests"]["cpu"]).ends_with('k');
-        if is_large || asked.any(|(_, value)| *value == NOWHERE) {
-            let condition = json!({
-                "type": "PodScheduled",
-                "status": "False",
-                "reason": "Unschedulable",
-                "message": "0/1 nodes are available",
-            });
-            self.tell(json!({ "conditions": [condition] })).await?;
-            // It has no node, so it goes without anybody.
-            while self.stays().await {}
-            return Ok(());
-        }
-        let lacks_image = text(&container["image"]).contains(NOWHERE);
-        let mut claim_uid = None;
-        if self.object["metadata"]["labels"]["app.kubernetes.io/component"] == "node" {
-            let Some(uid) = server::claim(self).await? else { return Ok(()) };
-            claim_uid = Some(uid);
-        }
-        self.bind(&claim_uid.as_deref().map_or(MACHINE.to_owned(), node_of)).await?;
-        if lacks_image {
-            self.tell_waiting("ErrImagePull", "no such image").await?;
-            while self.stays().await {}
-        } else if let Some(claim_uid) = claim_uid {
-            server::run(self, &claim_uid).await?;
-        } else {
-            let address = self.kubelet.new_address().to_string();
-            self.tell_running(&address, true, 0).await?;
-            while self.stays().await {}
-        }
-        // Its last: it has ended, and is gone.
-        let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": self.uid } });
-        self.kubelet.api.delete(&self.path(), &options).await
+    pub(crate) fn new(kubelet: Arc<Kubelet>, changes: watch::Receiver<Value>) -> Self {
+        let object = changes.borrow().clone();
+        let [namespace, name, uid] =
+            ["namespace", "name", "uid"].map(|field| text(&object["metadata"][field]));
+        Self { kubelet, namespace, name, uid, object, changes }
     }
 
     /// Waits for a moment, or for a change; false once the pod is asked to go, or gone.
@@ -101,7 +48,7 @@ impl Pod {
         self.changes.borrow().clone()
     }
 
-    async fn bind(&self, node: &str) -> anyhow::Result<()> {
+    pub(crate) async fn bind(&self, node: &str) -> anyhow::Result<()> {
         if self.object["spec"]["nodeName"].is_string() {
             return Ok(());
         }
@@ -119,7 +66,7 @@ impl Pod {
     }
 
     /// Tells the status; the pod may be gone, and another one of its name there.
-    async fn tell(&self, status: Value) -> anyhow::Result<()> {
+    pub(crate) async fn tell(&self, status: Value) -> anyhow::Result<()> {
         let patch = json!({ "metadata": { "uid": self.uid }, "status": status });
         match self.kubelet.api.merge(&format!("{}/status", self.path()), &patch).await {
             Err(error) if format!("{error:#}").contains("onflict") => Ok(()),
@@ -167,7 +114,7 @@ impl Pod {
         })
     }
 
-    fn path(&self) -> String {
+    pub(crate) fn path(&self) -> String {
         within(&self.namespace, "pods", &self.name)
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use crate::kubelet::lock;
+use crate::lock;
 
 /// How often it is looked whether it still runs.
 const LOOK_EVERY: Duration = Duration::from_millis(50);

@@ -24,7 +24,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::api::BYSTANDER;
-use crate::kubelet::lock;
+use crate::lock;
 use crate::process::Operator;
 
 /// How long a watch is held up, or silent before it breaks.

@@ -1,7 +1,6 @@
 //! Shell. Tries everything on several clusters at a time, one after the other on each.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::fmt;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 
@@ -13,13 +12,14 @@ use serde_json::json;
 
 use crate::bench::{Bench, Scope, Seen};
 use crate::fields::{Trial, left_out, trials};
-use crate::kubelet::{Kubelet, MACHINE, lock};
+use crate::kubelet::{Kubelet, MACHINE};
+use crate::lifecycle::{self, NOWHERE};
 use crate::options::Options;
 use crate::plan::cases;
-use crate::pod::NOWHERE;
-use crate::scale;
 use crate::stories::STORIES;
+use crate::task::Task;
 use crate::workflow::{Case, Stand, WORKFLOWS, Workflow};
+use crate::{lock, scale};
 
 /// How many clusters there are at a time.
 const CLUSTERS: usize = 8;
@@ -32,43 +32,6 @@ const MAX_FAILURES: usize = 10;
 /// The definition of the resource.
 const DEFINITION: &str =
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/kvclusters.ringkv.dev";
-
-/// Something to try on a cluster.
-#[derive(Clone, Debug)]
-pub(crate) enum Task {
-    Case(Case),
-    /// By its name; it begins and ends with three servers.
-    Trial(&'static str, Trial),
-    /// So many restarts of an operator of several clusters.
-    Restarts(usize),
-    /// A restart of the operator of a cluster that has settled in this state.
-    Settled(Stand),
-}
-
-impl Task {
-    fn from(&self) -> Stand {
-        match self {
-            Self::Case(case) => case.workflow.from,
-            Self::Trial(..) => Stand::Servers(3),
-            Self::Restarts(_) | Self::Settled(_) => Stand::Nothing,
-        }
-    }
-
-    fn is_replicated(&self) -> bool {
-        matches!(self, Self::Case(case) if case.workflow.is_replicated())
-    }
-}
-
-impl fmt::Display for Task {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Case(case) => case.fmt(f),
-            Self::Trial(name, _) => write!(f, "--sweep ({name})"),
-            Self::Restarts(times) => write!(f, "--restarts {times}"),
-            Self::Settled(stand) => write!(f, "--restarts 0 ({stand:?})"),
-        }
-    }
-}
 
 /// What all clusters share.
 struct Shared {
@@ -118,7 +81,9 @@ pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     let kubelet = Kubelet::new(client, binary, kubeconfig)?;
     lay_out(&kubelet).await?;
     tokio::select! {
-        ended = Arc::clone(&kubelet).run() => ended.and_then(|()| bail!("the kubelet has ended")),
+        ended = Arc::clone(&kubelet).run(lifecycle::start) => {
+            ended.and_then(|()| bail!("the kubelet has ended"))
+        }
         result = try_all(options, &kubelet) => result,
     }
 }

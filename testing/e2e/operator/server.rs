@@ -15,9 +15,9 @@ use rustix::process::Signal;
 use serde_json::json;
 use shard_api::NodeState;
 
-use crate::api::within;
+use crate::api::{text, within};
 use crate::judge::LastState;
-use crate::kubelet::{lock, text};
+use crate::lock;
 use crate::pod::Pod;
 use crate::process::Running;
 

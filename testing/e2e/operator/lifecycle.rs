@@ -1,0 +1,64 @@
+//! Shell. Takes a pod from creation to deletion, in place of the scheduler and the kubelet.
+
+use std::sync::Arc;
+
+use serde_json::{Value, json};
+use tokio::sync::watch;
+
+use crate::api::text;
+use crate::kubelet::{Kubelet, MACHINE, node_of};
+use crate::pod::Pod;
+use crate::server;
+
+/// In the name of an image, or as what is asked of a machine: nobody has it.
+pub(crate) const NOWHERE: &str = "nowhere";
+
+/// Spawns a task that runs the pod until it is deleted.
+pub(crate) fn start(kubelet: Arc<Kubelet>, changes: watch::Receiver<Value>) {
+    let mut pod = Pod::new(kubelet, changes);
+    tokio::spawn(async move {
+        if let Err(error) = run(&mut pod).await {
+            pod.kubelet.judge.accuse(&pod.object, &format!("the kubelet failed: {error:#}"));
+        }
+    });
+}
+
+async fn run(pod: &mut Pod) -> anyhow::Result<()> {
+    let spec = &pod.object["spec"];
+    let container = &spec["containers"][0];
+    let mut asked = spec["nodeSelector"].as_object().into_iter().flatten();
+    // The API server writes 1000 so.
+    let is_large = text(&container["resources"]["requests"]["cpu"]).ends_with('k');
+    if is_large || asked.any(|(_, value)| *value == NOWHERE) {
+        let condition = json!({
+            "type": "PodScheduled",
+            "status": "False",
+            "reason": "Unschedulable",
+            "message": "0/1 nodes are available",
+        });
+        pod.tell(json!({ "conditions": [condition] })).await?;
+        // It has no node, so it goes without anybody.
+        while pod.stays().await {}
+        return Ok(());
+    }
+    let lacks_image = text(&container["image"]).contains(NOWHERE);
+    let mut claim_uid = None;
+    if pod.object["metadata"]["labels"]["app.kubernetes.io/component"] == "node" {
+        let Some(uid) = server::claim(pod).await? else { return Ok(()) };
+        claim_uid = Some(uid);
+    }
+    pod.bind(&claim_uid.as_deref().map_or(MACHINE.to_owned(), node_of)).await?;
+    if lacks_image {
+        pod.tell_waiting("ErrImagePull", "no such image").await?;
+        while pod.stays().await {}
+    } else if let Some(claim_uid) = claim_uid {
+        server::run(pod, &claim_uid).await?;
+    } else {
+        let address = pod.kubelet.new_address().to_string();
+        pod.tell_running(&address, true, 0).await?;
+        while pod.stays().await {}
+    }
+    // Its last: it has ended, and is gone.
+    let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid } });
+    pod.kubelet.api.delete(&pod.path(), &options).await
+}
