@@ -1,5 +1,6 @@
 //! Pure. Modules of one crate never depend on each other in a circle. What counts are siblings: a
-//! module may use what its parent declares, and tests whatever they like.
+//! module may use what its parent declares, and unit tests may use anything. Test targets such as
+//! `cli/tests/it` are crates too.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +12,11 @@ type Module<'a> = Vec<&'a str>;
 type Uses<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, (&'a File, usize)>>;
 
 pub(super) fn check(files: &[File], findings: &mut Findings) {
-    let modules = files.iter().filter_map(|file| Some((module_of(&file.path)?, file)));
+    let roots = files.iter().map(|file| &file.path);
+    let roots: Vec<&str> = roots
+        .filter_map(|path| path.strip_suffix("/lib.rs").or_else(|| path.strip_suffix("/main.rs")))
+        .collect();
+    let modules = files.iter().filter_map(|file| Some((module_of(&file.path, &roots)?, file)));
     let modules: BTreeMap<Module, &File> = modules.collect();
     let mut uses = Uses::new();
     for (module, file) in &modules {
@@ -38,8 +43,11 @@ pub(super) fn check(files: &[File], findings: &mut Findings) {
     }
 }
 
-fn module_of(path: &str) -> Option<Module<'_>> {
-    let (sources, inside) = path.strip_suffix(".rs")?.split_once("/src/")?;
+/// The module that a file defines. `roots` are the directories with a `lib.rs` or a `main.rs`.
+fn module_of<'a>(path: &'a str, roots: &[&str]) -> Option<Module<'a>> {
+    let path = path.strip_suffix(".rs")?;
+    let mut splits = path.rmatch_indices('/').map(|(at, _)| (&path[..at], &path[at + 1..]));
+    let (sources, inside) = splits.find(|(directory, _)| roots.contains(directory))?;
     let names = inside.split('/').filter(|name| !["lib", "main"].contains(name));
     let module: Module = [sources].into_iter().chain(names).collect();
     (!module.contains(&"tests") && module.get(1) != Some(&"bin")).then_some(module)
@@ -118,8 +126,13 @@ mod tests {
 
     /// What is found in files of one crate.
     fn findings(files: &[(&str, &str)]) -> Vec<String> {
+        findings_in("router/src", files)
+    }
+
+    fn findings_in(root: &str, files: &[(&str, &str)]) -> Vec<String> {
+        let files = [files, &[("main", "")]].concat();
         let file = |(path, text): &(&str, &str)| File {
-            path: format!("router/src/{path}.rs"),
+            path: format!("{root}/{path}.rs"),
             text: (*text).to_owned(),
         };
         let (files, mut findings) =
@@ -151,6 +164,15 @@ mod tests {
         ];
         assert_eq!(findings(&around).len(), 3, "{:#?}", findings(&around));
         assert_eq!(findings(&around[..4]), Vec::<String>::new(), "nothing uses x");
+    }
+
+    #[test]
+    fn cycles_are_found_in_test_crates() {
+        let cycle = [("pod", "use crate::kubelet::lock;"), ("kubelet", "use crate::pod::run;")];
+        for root in ["testing/judge/src", "testing/e2e/operator", "testing/e2e/tests"] {
+            assert_eq!(findings_in(root, &cycle).len(), 2, "{root}");
+            assert_eq!(findings_in(root, &cycle[..1]), Vec::<String>::new(), "{root}");
+        }
     }
 
     #[test]
