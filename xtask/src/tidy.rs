@@ -3,6 +3,7 @@
 
 mod circles;
 mod docs;
+mod links;
 mod manifests;
 mod source;
 #[cfg(test)]
@@ -17,8 +18,8 @@ use anyhow::{Context, ensure};
 /// Directories that hold nothing of ours.
 const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "coverage", "node_modules"];
 /// Files that are text and ours.
-const EXTENSIONS: [&str; 10] =
-    ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl"];
+const EXTENSIONS: [&str; 11] =
+    ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
 /// Crates in which every file is pure.
 const PURE_CRATES: [&str; 4] =
@@ -28,6 +29,7 @@ const PURE_CRATES: [&str; 4] =
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) path: String,
+    /// Empty unless the file is of a type that the rules check. Links may point to any file.
     pub(crate) text: String,
 }
 
@@ -60,6 +62,7 @@ fn check(files: &[File]) -> Vec<String> {
         manifests::check(file, &mut findings);
         docs::check(file, files, &mut findings);
     }
+    links::check(files, &mut findings);
     circles::check(files, &mut findings);
     findings.0
 }
@@ -75,8 +78,10 @@ fn read_all(root: &Path) -> anyhow::Result<Vec<File>> {
             }
             if path.is_dir() {
                 directories.push(path);
-            } else if is_text(&path) {
-                let text = fs::read_to_string(&path).with_context(|| path.display().to_string())?;
+            } else {
+                let text =
+                    if is_text(&path) { fs::read_to_string(&path) } else { Ok(String::new()) };
+                let text = text.with_context(|| path.display().to_string())?;
                 let path = path.strip_prefix(root)?.display().to_string();
                 files.push(File { path, text });
             }

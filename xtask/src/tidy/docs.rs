@@ -1,4 +1,4 @@
-//! Pure. Rules for documents: links lead somewhere, and the commands that they show exist.
+//! Pure. Rules for documents: the commands that they show exist.
 
 use super::{File, Findings};
 
@@ -6,9 +6,7 @@ pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
     if !file.path.ends_with(".md") {
         return;
     }
-    let mut is_fenced = false;
     for (number, line) in (1..).zip(file.text.lines()) {
-        is_fenced ^= line.trim_start().starts_with("```");
         for task in words_after(line, "cargo xtask ") {
             if !crate::TASKS.iter().any(|(name, ..)| *name == task) {
                 findings.add(file, number, format!("no task `cargo xtask {task}`"));
@@ -19,12 +17,6 @@ pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
         for name in calls.iter().flat_map(|call| words_after(line, call)) {
             if !name.is_empty() && !has_subcommand(files, name) {
                 findings.add(file, number, format!("the binary has no command `{name}`"));
-            }
-        }
-        let links = line.match_indices("](").filter(|_| !is_fenced);
-        for target in links.filter_map(|(at, _)| line[at + 2..].split([')', '#']).next()) {
-            if !leads_somewhere(&file.path, target, files) {
-                findings.add(file, number, format!("the link to {target} is dead"));
             }
         }
     }
@@ -45,22 +37,4 @@ fn words_after<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = &'a st
         let end = rest.find(|c: char| !c.is_ascii_lowercase() && c != '-' && !c.is_ascii_digit());
         &rest[..end.unwrap_or(rest.len())]
     })
-}
-
-fn leads_somewhere(document: &str, target: &str, files: &[File]) -> bool {
-    if target.is_empty() || target.contains("://") || target.starts_with("mailto:") {
-        return true;
-    }
-    let mut path: Vec<&str> = document.split('/').collect();
-    path.pop();
-    for part in target.split('/').filter(|part| !["", "."].contains(part)) {
-        if part == ".." {
-            path.pop();
-        } else {
-            path.push(part);
-        }
-    }
-    let (path, directory) = (path.join("/"), path.join("/") + "/");
-    let mut paths = files.iter().map(|file| &file.path);
-    path == "LICENSE" || paths.any(|found| *found == path || found.starts_with(&directory))
 }

@@ -109,6 +109,40 @@ fn documents() {
     expect("README.md", "run `cargo xtask nothing`\n", Some("no task"));
     expect("README.md", "```\ncargo run --release -- local --nodes 5\n```\n", None);
     expect("README.md", "$ ringkv nothing\n", Some("no command `nothing`"));
-    expect("docs/x.md", "[cli](cli.md) [web](https://example.org)\n", None);
-    expect("docs/x.md", "[x](../nowhere.md#part)\n", Some("../nowhere.md is dead"));
+}
+
+#[test]
+fn links_point_to_files() {
+    let page = |text: &str, finding| expect("docs/x.md", &format!("{text}\n"), finding);
+    page("[a](x.md) [b](../docs/) [c](/docs/x.md \"title\") [web](https://example.org/y.md)", None);
+    page("`[code](y.md)`\n```\n[code](y.md)\n```\n[^note]: text", None);
+    page("\n[a](x.md) [b](y.md#part)", Some("docs/x.md:2: broken link to y.md#part: no such file"));
+    for broken in ["![a](y.svg)", "<img src=\"y.svg\">", "[a]: y.md", "[a](../../docs)", "[a](x)"] {
+        page(broken, Some("no such file"));
+    }
+}
+
+#[test]
+fn anchors_follow_the_rules_of_github() {
+    let headings = "# Upgrading to 0.2.0\n## `spec.copies`: 1 & 3\n## Limits\n### Limits\n\
+                    ## The [max_bytes](x.md) flag\n```\n# comment\n```\n";
+    let link = |to: &str, finding| expect("docs/x.md", &format!("{headings}[a]({to})\n"), finding);
+    for good in ["#upgrading-to-020", "x.md#speccopies-1--3", "#limits-1", "#the-max_bytes-flag"] {
+        link(good, None);
+    }
+    for broken in ["#upgrading", "x.md#Limits", "#limits-2", "#comment"] {
+        link(broken, Some("no such heading"));
+    }
+}
+
+#[test]
+fn pages_that_any_file_mentions_exist() {
+    for path in ["router/src/x.rs", "charts/x/templates/NOTES.txt", "charts/x/README.md"] {
+        let mention =
+            |page: &str, finding| expect(path, &format!("//! Pure. See {page}.\n"), finding);
+        mention("docs/cli.md#ringkv-local", None);
+        mention("https://example.org/docs/y.md", None);
+        mention("(docs/y.md)", Some("docs/y.md: no such file"));
+        mention("`docs/cli.md#ringkv-nothing`", Some("no such heading"));
+    }
 }
