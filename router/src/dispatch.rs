@@ -25,9 +25,6 @@ use crate::walk::Walk;
 use crate::worker::{Owned, Worker};
 
 const ONE_DATABASE: &str = "ERR there is database 0 alone until every server has been upgraded";
-/// Attempts after which a command is sent to a server although the table says that it is frozen:
-/// the table may be old, the server knows.
-const ATTEMPTS_BY_TABLE: u32 = 4;
 
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
 struct Turn<'a> {
@@ -41,12 +38,8 @@ impl Client {
     pub(crate) fn pump(client: &Rc<Self>, worker: &Rc<Worker>, now: Instant) {
         let core = &mut *client.core.borrow_mut();
         let turn = &Turn { client, worker, now };
-        while !core.dead && core.go_on(turn) && !core.is_full() {
-            if core.ending && core.input.is_empty() && core.ahead.is_empty() {
-                break;
-            }
-            match core.decoder.decode(&mut core.input) {
-                Ok(None) if core.ahead.refill(&mut core.input) => {}
+        while !core.connection.is_closed() && core.go_on(turn) && !core.is_full() {
+            match core.connection.decode() {
                 Ok(None) => break,
                 Ok(Some(Decoded::Command(command))) => core.accept(command, turn),
                 Ok(Some(Decoded::Refused(refusal))) => {
@@ -55,7 +48,7 @@ impl Client {
                 }
                 Err(error) => {
                     core.push_reply(|out| error.encode(out));
-                    core.take_no_more();
+                    core.connection.discard_input();
                     break;
                 }
             }
@@ -83,27 +76,27 @@ impl Core {
     /// Whether new commands may be sent; what waits is sent first.
     fn go_on(&mut self, turn: &Turn) -> bool {
         let changed = self.generation != self.thread.generation();
-        if (self.stalled || changed) && self.in_flight > 0 {
-            self.stalled = true;
+        if (self.retry.is_stalled() || changed) && self.in_flight.count() > 0 {
+            self.retry.stall();
             return false;
         }
         self.generation = self.thread.generation();
         if changed {
-            self.attempts = 0;
+            self.retry.reset_backoff();
             let hash_tags = self.thread.hash_tags();
             if std::mem::replace(&mut self.hash_tags, hash_tags) != hash_tags {
-                self.slots.iter_mut().for_each(|slot| slot.rehash(hash_tags));
+                self.pipeline.rehash(hash_tags);
             }
         }
-        if !self.stalled {
+        if !self.retry.is_stalled() {
             return true;
         }
-        let due = self.retry_at.is_none_or(|at| at <= turn.now);
+        let due = self.retry.due().is_none_or(|at| at <= turn.now);
         if !due && !changed {
             return false;
         }
         let mut place = 0;
-        while place < self.slots.len() {
+        while place < self.pipeline.len() {
             match self.attempt(place, turn) {
                 Attempt::Sent => place += 1,
                 // Its answer may have let it, and others behind it, go.
@@ -111,15 +104,14 @@ impl Core {
                 Attempt::Waits => return false,
             }
         }
-        self.stalled = false;
-        self.retry_at = None;
+        self.retry.resume();
         true
     }
 
     /// Sends what is unsent of the command at this place, if its turn has come. If it has waited
     /// too long, it gets an error instead.
     fn attempt(&mut self, place: usize, turn: &Turn) -> Attempt {
-        let Some(slot) = self.slots.get_mut(place) else { return Attempt::Sent };
+        let Some(slot) = self.pipeline.slot(place) else { return Attempt::Sent };
         let is_alone = slot.goes_alone();
         let sent = if is_alone { Attempt::Waits } else { Attempt::Sent };
         if !slot.is_unsent() {
@@ -130,10 +122,10 @@ impl Core {
         {
             let error = parked.why.error(turn.now - parked.since);
             let failed = slot.fail(error, &mut self.session);
-            self.attempts = 0;
-            if self.is_gone && failed.is_some() {
+            self.retry.reset_backoff();
+            if self.connection.write_failed() && failed.is_some() {
                 // Else each of its remaining commands could wait as long, with nobody to tell.
-                self.take_no_more();
+                self.connection.discard_input();
             }
             match failed {
                 Some(reply) => self.done(place, reply),
@@ -142,15 +134,14 @@ impl Core {
             }
             return Attempt::Answered;
         }
-        if self.in_flight > 0 && (is_alone || slot.is_hindered(&self.in_flight_keys)) {
+        if self.in_flight.count() > 0 && (is_alone || slot.is_hindered(&self.in_flight)) {
             return Attempt::Waits;
         }
         let Err(why) = self.send(place, turn) else { return sent };
-        if let Some(slot) = self.slots.get_mut(place) {
+        if let Some(slot) = self.pipeline.slot(place) {
             slot.park(why, turn.now);
         }
-        self.attempts = self.attempts.max(1);
-        self.stall(turn.now);
+        self.retry.blocked(turn.now);
         Attempt::Waits
     }
 
@@ -159,7 +150,7 @@ impl Core {
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
                 self.accept_naming(Naming::Transaction(transaction), turn);
-                self.awaits_exec = self.in_flight > 0;
+                self.connection.awaits_exec = self.in_flight.count() > 0;
                 return;
             }
             if let Some(reply) = self.session.hold_back(&command) {
@@ -261,11 +252,11 @@ impl Core {
     /// Whether scripts were looked for at this place, and that is over: then the command that names
     /// them is sent next, or has its answer.
     pub(crate) fn go_on_after_lookup(&mut self, place: usize) -> bool {
-        let lookup = self.slots.get_mut(place).and_then(Slot::take_lookup);
+        let lookup = self.pipeline.slot(place).and_then(Slot::take_lookup);
         let Some((gather, then)) = lookup else { return false };
         self.thread.scripts.learn(gather.finish(&mut self.session));
         let work = self.work_of(then);
-        let Some(slot) = self.slots.get_mut(place) else { return true };
+        let Some(slot) = self.pipeline.slot(place) else { return true };
         slot.parked = None;
         match work {
             Ok((database, mut work)) => {
@@ -285,9 +276,10 @@ impl Core {
         work.enter(database);
         // That of a script may be longer than what the client sent.
         let len = if let Work::One { frame, .. } = &work { frame.len() } else { len };
-        self.push_slot(database, len, work);
-        let attempt = self.attempt(self.slots.len() - 1, turn);
-        self.stalled |= matches!(attempt, Attempt::Waits);
+        self.pipeline.push(self.session.protocol(), database, len, work);
+        if let Attempt::Waits = self.attempt(self.pipeline.len() - 1, turn) {
+            self.retry.stall();
+        }
     }
 
     fn answer_here(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
@@ -317,7 +309,7 @@ impl Core {
         let protocol = self.session.protocol();
         self.push_reply(|out| reply.encode(out, protocol));
         if ends {
-            self.take_no_more();
+            self.connection.discard_input();
         }
     }
 
@@ -326,30 +318,18 @@ impl Core {
         let check = |given: &[u8]| self.thread.config.access.check_password(given);
         let outcome = self.session.answer(id, command, self.thread.clock.unix_ms(), check);
         if self.session.is_locked() != was_locked {
-            self.decoder.set_limits(self.thread.limits_for(&self.session));
+            self.connection.set_limits(self.thread.limits_for(&self.session));
         }
         outcome
-    }
-
-    /// Whether the command at this place goes over the connections for reads. What is under way of
-    /// a client goes over one connection to a server, as it would not keep its order over two. A
-    /// client that sends writes behind reads would hold up the reads of others there.
-    fn goes_apart(&mut self, place: usize) -> bool {
-        let writes = self.slots.get(place).is_some_and(Slot::writes);
-        if self.in_flight == 0 {
-            self.reads_apart = !writes && !self.mixes;
-        }
-        self.mixes |= writes && self.reads_apart;
-        self.reads_apart
     }
 
     /// Sends what is unsent of the command at this place, as much of it as can be.
     fn send(&mut self, place: usize, turn: &Turn) -> Result<(), WaitReason> {
         let &Turn { client, worker, now } = turn;
-        let by_table = self.attempts < ATTEMPTS_BY_TABLE;
-        let apart = self.goes_apart(place);
-        let sequence = self.first + place as u64;
-        let Some(slot) = self.slots.get_mut(place) else { return Ok(()) };
+        let by_table = self.retry.trusts_table();
+        let sequence = self.pipeline.sequence_of(place);
+        let Some(slot) = self.pipeline.slot(place) else { return Ok(()) };
+        let apart = self.in_flight.choose_read_connections(slot.writes());
         let to = |part| Destination { client: Rc::clone(client), sequence, part };
         let Slot { work, parked, database, .. } = slot;
         if let Some(parked) = parked {
@@ -366,14 +346,14 @@ impl Core {
                 }
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
-                self.in_flight += 1;
+                self.in_flight.add();
                 Ok(())
             }
             Work::Rename(command) => {
                 if let Some(command) = command.take() {
                     let worker = Rc::clone(worker);
                     spawn_local(rename::carry_out(*command, *database, to(0), worker));
-                    self.in_flight += 1;
+                    self.in_flight.add();
                 }
                 Ok(())
             }
@@ -382,13 +362,13 @@ impl Core {
                 for (upstream, keys) in groups.into_values() {
                     if keys.len() > 1 {
                         let points = keys.iter().map(|key| gather.point(*key));
-                        points.for_each(|at| self.in_flight_keys.add(at, gather.writes()));
+                        points.for_each(|at| self.in_flight.add_key(at, gather.writes()));
                     }
                     let mut frame = gather.frame(&keys);
                     enter_database(&mut frame, *database);
                     let part = gather.sent(keys);
                     upstream.send(&frame, to(part), gather.writes(), now);
-                    self.in_flight += 1;
+                    self.in_flight.add();
                 }
                 result
             }
@@ -400,7 +380,7 @@ impl Core {
                     if let Some((part, mut frame)) = walk.take_piece(range.last()) {
                         enter_database(&mut frame, *database);
                         upstream.send(&frame, to(part), walk.writes(), now);
-                        self.in_flight += 1;
+                        self.in_flight.add();
                     }
                 }
                 Ok(())

@@ -133,8 +133,8 @@ impl Relay {
     /// These bytes came from the client.
     fn receive(&self, bytes: &[u8]) {
         let mut core = self.client.core.borrow_mut();
-        core.input.reserve(READ_BYTES);
-        core.input.extend_from_slice(bytes);
+        core.connection.input().reserve(READ_BYTES);
+        core.connection.input().extend_from_slice(bytes);
         drop(core);
         Client::pump(&self.client, &self.worker, self.now);
     }

@@ -15,7 +15,6 @@ pub mod fuzzing;
 #[doc(hidden)]
 pub mod hot_paths;
 mod http;
-mod in_flight_keys;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod membership;

@@ -166,7 +166,7 @@ impl Worker {
     /// Has every client end as soon as nothing of it is unanswered.
     pub(crate) fn drain_clients(&self) {
         self.thread.begin_end();
-        self.each_client(Client::drain);
+        self.each_client(Client::wake);
     }
 
     /// Tells every client that no more commands are taken.

@@ -9,8 +9,8 @@ use ring::{HashTags, KeyHash, Point};
 use shard_api::router_protocol::{in_database, parse_in, routing_key};
 use tokio::time::Instant;
 
+use super::in_flight::InFlight;
 use crate::error_replies::error_reply;
-use crate::in_flight_keys::InFlightKeys;
 use crate::merge::Gather;
 use crate::scripts::{self, Naming};
 use crate::wait_reason::WaitReason;
@@ -128,13 +128,13 @@ impl Slot {
     }
 
     /// Whether it has to wait for commands over several keys that were sent before it.
-    pub(crate) fn is_hindered(&self, keys: &InFlightKeys) -> bool {
+    pub(crate) fn is_hindered(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
-            Work::One { several: true, .. } => !keys.is_empty(),
-            Work::One { point, writes, .. } => keys.hinders(*point, *writes),
+            Work::One { several: true, .. } => in_flight.has_keys(),
+            Work::One { point, writes, .. } => in_flight.hinders(*point, *writes),
             Work::Gather(gather) => {
-                let hinders = |key: &u32| keys.hinders(gather.point(*key), gather.writes());
+                let hinders = |key: &u32| in_flight.hinders(gather.point(*key), gather.writes());
                 gather.unsent().iter().any(hinders)
             }
         }

@@ -1,0 +1,215 @@
+//! Shell. A client's connection: its socket, its input and output buffers, and its lifecycle.
+
+use std::io;
+use std::net::SocketAddr;
+use std::pin::pin;
+use std::task::{Context, Poll, ready};
+
+use bytes::{Bytes, BytesMut};
+use resp::{CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
+use shell::net::{TcpStream, canonical};
+use tokio::io::AsyncReadExt;
+use tokio::sync::oneshot;
+
+use crate::metrics::Counters;
+use crate::output::Output;
+
+/// Room for a read at first, and at most unless one argument is longer.
+const READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
+/// The most room that is made at a time for a long argument.
+const LONG_READ_BYTES: usize = 1024 * 1024;
+
+/// Where a client's replies go.
+pub(crate) enum Sink {
+    /// To a RESP connection.
+    Stream(TcpStream),
+    /// To the task that submitted a single command.
+    Once(Option<oneshot::Sender<Bytes>>),
+}
+
+impl Sink {
+    /// The peer address and the local address; empty if there is no socket.
+    pub(super) fn addresses(&self) -> (String, String) {
+        let text = |address: io::Result<SocketAddr>| {
+            address.map(|address| canonical(address).to_string()).unwrap_or_default()
+        };
+        match self {
+            Self::Stream(stream) => (text(stream.peer_addr()), text(stream.local_addr())),
+            Self::Once(_) => Default::default(),
+        }
+    }
+}
+
+/// A connection passes through these states in order, and never goes back.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Lifecycle {
+    Open,
+    /// Nothing more is read, but the commands that have arrived are executed and get their replies.
+    Closing,
+    /// The router has disconnected the client, and drops every reply that still arrives for it.
+    Closed,
+}
+
+/// Turns a client's bytes into commands, and writes its output.
+pub(crate) struct Connection {
+    sink: Sink,
+    lifecycle: Lifecycle,
+    decoder: CommandDecoder,
+    input: BytesMut,
+    /// Input that was read while no command could be accepted. It follows `input`.
+    ahead: ReadAhead,
+    read_bytes: usize,
+    write_failed: bool,
+    pub(super) output: Output,
+    /// Whether the replies to a transaction's commands wait to share a write with that of EXEC.
+    pub(crate) awaits_exec: bool,
+}
+
+impl Connection {
+    pub(super) fn new(sink: Sink, limits: Limits) -> Self {
+        Self {
+            sink,
+            lifecycle: Lifecycle::Open,
+            decoder: CommandDecoder::new(limits),
+            input: BytesMut::new(),
+            ahead: ReadAhead::default(),
+            read_bytes: READ_BYTES.0,
+            write_failed: false,
+            output: Output::default(),
+            awaits_exec: false,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        self.lifecycle == Lifecycle::Open
+    }
+
+    pub(crate) fn is_closed(&self) -> bool {
+        self.lifecycle == Lifecycle::Closed
+    }
+
+    /// Whether replies can no longer be delivered. This does not change the lifecycle: commands
+    /// that the client sent before it went away are still read and executed.
+    pub(crate) fn write_failed(&self) -> bool {
+        self.write_failed
+    }
+
+    pub(crate) fn stop_reading(&mut self) {
+        self.lifecycle = self.lifecycle.max(Lifecycle::Closing);
+    }
+
+    /// Stops reading, and drops the input that has not been decoded.
+    pub(crate) fn discard_input(&mut self) {
+        self.stop_reading();
+        self.input.clear();
+        self.ahead = ReadAhead::default();
+    }
+
+    pub(super) fn close(&mut self) {
+        self.lifecycle = Lifecycle::Closed;
+        self.discard_input();
+        self.output.clear();
+    }
+
+    /// Gives up the socket, and returns it if it should be shut down gracefully.
+    pub(crate) fn take_stream(&mut self) -> Option<TcpStream> {
+        let is_graceful = self.lifecycle == Lifecycle::Closing && self.output.is_empty();
+        match std::mem::replace(&mut self.sink, Sink::Once(None)) {
+            Sink::Stream(stream) if is_graceful => Some(stream),
+            Sink::Stream(_) | Sink::Once(_) => None,
+        }
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: Limits) {
+        self.decoder.set_limits(limits);
+    }
+
+    /// The next command, if all of it has arrived.
+    #[inline]
+    pub(crate) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
+        while self.is_open() || !self.input.is_empty() || !self.ahead.is_empty() {
+            match self.decoder.decode(&mut self.input) {
+                Ok(None) if self.ahead.refill(&mut self.input) => {}
+                decoded => return decoded,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Whether nothing is buffered in either direction, not even a part of a command.
+    pub(super) fn is_idle(&self) -> bool {
+        self.output.is_empty()
+            && self.ahead.is_empty()
+            && self.decoder.is_between_commands(&self.input)
+    }
+
+    pub(super) fn ahead_bytes(&self) -> usize {
+        self.ahead.len()
+    }
+
+    /// The decoder's buffer.
+    pub(crate) fn input(&mut self) -> &mut BytesMut {
+        &mut self.input
+    }
+
+    /// Reads once from the socket, into the read-ahead if the client `is_held_up`.
+    pub(crate) fn poll_read(
+        &mut self,
+        is_held_up: bool,
+        counters: &Counters,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        let Sink::Stream(stream) = &mut self.sink else { return Poll::Pending };
+        // A reset ends the input like a close: what has arrived is still executed.
+        let mut read =
+            |to: &mut BytesMut| pin!(stream.read_buf(to)).poll(cx).map(|n| n.unwrap_or(0));
+        let n = if is_held_up {
+            ready!(read(self.ahead.room()))
+        } else {
+            let missing = self.decoder.missing(&self.input).min(LONG_READ_BYTES);
+            let wanted = missing.max(self.read_bytes);
+            self.input.reserve(wanted);
+            let n = ready!(read(&mut self.input));
+            if self.input.len() >= wanted.min(self.input.capacity()) {
+                self.read_bytes = (self.read_bytes * 2).min(READ_BYTES.1);
+            }
+            n
+        };
+        counters.input_bytes.add(n);
+        if n == 0 {
+            self.stop_reading();
+        }
+        Poll::Ready(())
+    }
+
+    /// Writes as much output as the socket takes, and drops the output if that fails. A
+    /// [`Sink::Once`] gets its output in one piece, when it `is_complete`.
+    pub(super) fn flush(&mut self, is_complete: bool, counters: &Counters, cx: &mut Context<'_>) {
+        self.awaits_exec = false;
+        match &mut self.sink {
+            Sink::Stream(stream) => {
+                while !self.output.is_empty() {
+                    match self.output.poll_write(stream, cx) {
+                        Poll::Ready(Ok(n)) => {
+                            counters.output_bytes.add(n);
+                            self.output.advance(n);
+                        }
+                        Poll::Ready(Err(_)) => {
+                            self.write_failed = true;
+                            self.output.clear();
+                        }
+                        Poll::Pending => break,
+                    }
+                }
+            }
+            Sink::Once(sender) if is_complete && !self.output.is_empty() => {
+                let reply = self.output.take();
+                if let Some(sender) = sender.take() {
+                    // The submitter may be gone, and nobody else wants the reply.
+                    let _ = sender.send(reply);
+                }
+            }
+            Sink::Once(_) => {}
+        }
+    }
+}

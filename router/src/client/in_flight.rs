@@ -1,0 +1,89 @@
+//! Pure. The requests that a client has in flight, and what they require of its next command.
+//!
+//! A shard that refuses a multi-key command marks the range of the refused key, but not those of
+//! the command's other keys. A later command of the same client on one of those keys would overtake
+//! it, so that command waits until nothing is in flight.
+
+use std::collections::BTreeMap;
+
+use ring::Point;
+
+/// With this many keys in flight, every later command waits.
+const MAX_KEYS: usize = 4_096;
+
+/// The commands, and parts of commands, that were sent and have no reply yet.
+#[derive(Debug, Default)]
+pub(crate) struct InFlight {
+    count: usize,
+    /// The points of the keys of multi-key requests, and whether each may be written.
+    keys: BTreeMap<Point, bool>,
+    on_read_connections: bool,
+    /// Whether the client has ever sent a write over a read connection.
+    mixes: bool,
+}
+
+impl InFlight {
+    pub(crate) fn count(&self) -> usize {
+        self.count
+    }
+
+    pub(crate) fn add(&mut self) {
+        self.count += 1;
+    }
+
+    /// Records a key of a multi-key request, until nothing is in flight.
+    pub(crate) fn add_key(&mut self, point: Point, writes: bool) {
+        *self.keys.entry(point).or_default() |= writes;
+    }
+
+    pub(super) fn remove(&mut self) {
+        self.count -= 1;
+        if self.count == 0 {
+            self.keys.clear();
+        }
+    }
+
+    /// Whether a command on this point has to wait.
+    #[inline]
+    pub(super) fn hinders(&self, point: Point, writes: bool) -> bool {
+        self.keys.len() >= MAX_KEYS
+            || self.keys.get(&point).is_some_and(|written| *written || writes)
+    }
+
+    pub(super) fn has_keys(&self) -> bool {
+        !self.keys.is_empty()
+    }
+
+    /// Decides whether the next command uses the read connections. The choice changes only while
+    /// nothing is in flight, because two connections to a shard would not preserve order. A client
+    /// that pipelines writes behind reads would delay other clients' reads, so it stops using them.
+    pub(crate) fn choose_read_connections(&mut self, writes: bool) -> bool {
+        if self.count == 0 {
+            self.on_read_connections = !writes && !self.mixes;
+        }
+        self.mixes |= writes && self.on_read_connections;
+        self.on_read_connections
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn writes_wait_for_all_and_reads_for_writes() {
+        let mut keys = InFlight::default();
+        keys.add();
+        assert!(!keys.hinders(Point(1), true));
+        keys.add_key(Point(1), false);
+        keys.add_key(Point(2), true);
+        keys.add_key(Point(2), false);
+        assert!(keys.hinders(Point(1), true) && !keys.hinders(Point(1), false));
+        assert!(keys.hinders(Point(2), true) && keys.hinders(Point(2), false));
+        assert!(!keys.hinders(Point(3), true));
+        keys.remove();
+        assert!(!keys.hinders(Point(2), true));
+        (0..MAX_KEYS as u128).for_each(|n| keys.add_key(Point(n), false));
+        assert!(keys.hinders(Point(u128::MAX), false), "too many to go on");
+    }
+}

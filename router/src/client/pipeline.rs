@@ -1,0 +1,96 @@
+//! Pure. The queue of a client's commands, which releases their replies in command order.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use resp::Protocol;
+use ring::HashTags;
+
+use super::slot::{Slot, Work};
+use crate::output::Output;
+
+/// The commands whose replies are not in the output yet. A command's *sequence* number never
+/// changes; its *place* counts from the front of the queue.
+#[derive(Default)]
+pub(crate) struct Pipeline {
+    slots: VecDeque<Slot>,
+    /// The sequence number of the first slot.
+    first: u64,
+    command_bytes: usize,
+    reply_bytes: usize,
+}
+
+impl Pipeline {
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.slots.is_empty()
+    }
+
+    /// Bytes of the queued commands.
+    pub(super) fn command_bytes(&self) -> usize {
+        self.command_bytes
+    }
+
+    /// Bytes of the replies that wait for an earlier command.
+    pub(super) fn reply_bytes(&self) -> usize {
+        self.reply_bytes
+    }
+
+    pub(super) fn place_of(&self, sequence: u64) -> usize {
+        usize::try_from(sequence - self.first).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn sequence_of(&self, place: usize) -> u64 {
+        self.first + place as u64
+    }
+
+    pub(crate) fn slot(&mut self, place: usize) -> Option<&mut Slot> {
+        self.slots.get_mut(place)
+    }
+
+    pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
+        self.slots.iter_mut().for_each(|slot| slot.rehash(hash_tags));
+    }
+
+    /// Appends a command of `len` bytes.
+    pub(crate) fn push(&mut self, protocol: Protocol, database: u8, len: usize, work: Work) {
+        self.command_bytes += len;
+        self.slots.push_back(Slot { protocol, database, len, work, parked: None });
+    }
+
+    /// Appends a reply that is already known. The queue must not be empty.
+    pub(super) fn push_reply(&mut self, protocol: Protocol, reply: Bytes) {
+        self.reply_bytes += reply.len();
+        self.push(protocol, 0, 0, Work::Done(reply));
+    }
+
+    /// Records a command's reply, and moves the replies that are now in order to `output`.
+    pub(super) fn complete(&mut self, place: usize, reply: Bytes, output: &mut Output) {
+        if place > 0 {
+            self.reply_bytes += reply.len();
+            if let Some(slot) = self.slots.get_mut(place) {
+                slot.work = Work::Done(reply);
+            }
+            return;
+        }
+        if let Some(slot) = self.slots.pop_front() {
+            self.first += 1;
+            self.command_bytes -= slot.len;
+        }
+        output.push(&reply);
+        while let Some(Slot { work: Work::Done(reply), len, .. }) = self.slots.front() {
+            self.reply_bytes -= reply.len();
+            self.command_bytes -= len;
+            output.push(reply);
+            self.slots.pop_front();
+            self.first += 1;
+        }
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self { first: self.first, ..Self::default() };
+    }
+}

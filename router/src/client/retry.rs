@@ -1,0 +1,63 @@
+//! Pure. Whether a client is stalled, and when it next tries to send its waiting commands.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// The first and the longest pause between attempts.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+/// Attempts after which a command is sent even though the table shows its range as frozen. The
+/// table may be stale, and only the shard knows.
+const ATTEMPTS_BY_TABLE: u32 = 4;
+
+/// A stalled client accepts no new command until it has sent all of its waiting ones.
+#[derive(Default)]
+pub(crate) struct Retry {
+    is_stalled: bool,
+    /// Set only while stalled. `None` means as soon as nothing is in flight.
+    due: Option<Instant>,
+    /// Attempts since the table changed or a waiting command got its reply.
+    attempts: u32,
+}
+
+impl Retry {
+    pub(crate) fn is_stalled(&self) -> bool {
+        self.is_stalled
+    }
+
+    pub(crate) fn due(&self) -> Option<Instant> {
+        self.due
+    }
+
+    /// Whether a range that the table shows as frozen should be left alone.
+    pub(crate) fn trusts_table(&self) -> bool {
+        self.attempts < ATTEMPTS_BY_TABLE
+    }
+
+    /// Stalls without counting an attempt.
+    pub(crate) fn stall(&mut self) {
+        self.is_stalled = true;
+    }
+
+    /// A command came back unexecuted. The first retry is immediate; later ones back off.
+    pub(super) fn refused(&mut self, now: Instant) {
+        let pause = |retries: u32| BACKOFF.0.saturating_mul(1 << retries.min(6)).min(BACKOFF.1);
+        self.is_stalled = true;
+        self.due = self.attempts.checked_sub(1).map(|retries| now + pause(retries));
+        self.attempts = self.attempts.saturating_add(1);
+    }
+
+    /// A command could not be sent. An immediate retry would fail the same way, so there is none.
+    pub(crate) fn blocked(&mut self, now: Instant) {
+        self.attempts = self.attempts.max(1);
+        self.refused(now);
+    }
+
+    pub(crate) fn reset_backoff(&mut self) {
+        self.attempts = 0;
+    }
+
+    pub(crate) fn resume(&mut self) {
+        (self.is_stalled, self.due) = (false, None);
+    }
+}
