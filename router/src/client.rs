@@ -98,7 +98,7 @@ impl Client {
             in_flight: InFlight::default(),
             retry: Retry::default(),
             generation: thread.generation(),
-            hash_tags: thread.hash_tags(),
+            hash_tags: thread.hash_tags.get(),
             overtakes: false,
             share: thread.metrics.clients_memory.share(),
             check_memory_at: MEMORY_CHECK_BYTES,
@@ -137,7 +137,7 @@ impl Client {
         let Some(command) = core.pipeline.slot(place).and_then(|slot| slot.command()) else {
             return;
         };
-        core.thread.metrics.slow_log().note(SlowCommand {
+        core.thread.metrics.slow_log.lock().note(SlowCommand {
             id: (core.session.id(), sequence),
             ended: Duration::from_millis(core.thread.clock.unix_ms()),
             took,
@@ -162,19 +162,6 @@ impl Client {
         if core.connection.is_closed() || much || is_over || core.share.is_counted() {
             waker.wake_by_ref();
         }
-    }
-
-    /// Has the client's task go on if it waits for another table.
-    pub(crate) fn wake_if_stalled(&self) {
-        if self.core.borrow().retry.is_stalled() {
-            self.wake();
-        }
-    }
-
-    /// No more commands are taken; those that were are answered.
-    pub(crate) fn end(&self) {
-        self.core.borrow_mut().connection.stop_reading();
-        self.wake();
     }
 }
 
@@ -239,7 +226,7 @@ impl Core {
     /// Disconnects the client, and drops its commands and replies.
     pub(crate) fn close(&mut self) {
         self.connection.close();
-        self.pipeline.clear();
+        self.pipeline = Pipeline::default();
     }
 
     /// Whether the last reply has been written, and no command will follow.
@@ -307,7 +294,7 @@ impl Core {
         };
         let client = self.session.client_address();
         tracing::warn!(client, ?kept, reason, "a client is disconnected");
-        self.thread.counters.clients_disconnected.add_one();
+        self.thread.counters.clients_disconnected.add(1);
         self.close();
         Err(Disconnected)
     }

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 
 use crate::client::{Client, Core, Disconnected, Sink};
+use crate::dispatch::Turn;
 use crate::worker::Worker;
 
 /// Reads before other tasks get their turn.
@@ -25,33 +26,20 @@ pub(crate) async fn serve(stream: TcpStream, worker: Rc<Worker>) {
     worker.thread.client_ended();
 }
 
-/// Has one command executed for a client without a connection.
-pub(crate) async fn submit(command: Command, reply: oneshot::Sender<Bytes>, worker: Rc<Worker>) {
-    if let Some(answer) = submit_to(0, command, &worker).await {
-        // Whoever asked may be gone; nobody else wants the answer.
-        let _ = reply.send(answer);
-    }
-}
-
-/// Has one command of the router's own executed, in any database; `None` where it is not answered.
-pub(crate) async fn submit_to(
-    database: u8,
-    command: Command,
-    worker: &Rc<Worker>,
-) -> Option<Bytes> {
-    run_once(database, worker, |client| Client::put(client, command, worker)).await
+/// Executes one command that came over no RESP connection. Returns `None` if it gets no reply.
+pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) -> Option<Bytes> {
+    run_once(database, worker, |core, turn| core.accept(command, turn)).await
 }
 
 /// The same for a step of a rename.
 pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
-    let put = |client: &Rc<Client>| Client::put_step(client, request, worker);
-    run_once(request.rename.database, worker, put).await
+    run_once(request.rename.database, worker, |core, turn| core.accept_step(request, turn)).await
 }
 
 async fn run_once(
     database: u8,
     worker: &Rc<Worker>,
-    put: impl FnOnce(&Rc<Client>),
+    accept: impl FnOnce(&mut Core, &Turn),
 ) -> Option<Bytes> {
     let (sender, reply) = oneshot::channel();
     let client = Client::new(Sink::Once(Some(sender)), &worker.thread);
@@ -59,8 +47,8 @@ async fn run_once(
         let mut core = client.core.borrow_mut();
         core.connection.stop_reading();
         core.session.enter(database);
+        accept(&mut core, &Turn { client: &client, worker, now: worker.thread.now() });
     }
-    put(&client);
     run(&client, worker).await;
     reply.await.ok()
 }
@@ -68,8 +56,7 @@ async fn run_once(
 async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     let id = client.core.borrow().session.id();
     worker.client_began(id, client);
-    let mut timer: Option<Pin<Box<Sleep>>> = None;
-    let mut has_looked = false;
+    let (mut timer, mut has_looked) = (None, false);
     while !poll_fn(|cx| poll(client, worker, &mut timer, has_looked, cx)).await {
         // More may have arrived than the runtime has looked for.
         tokio::task::yield_now().await;
@@ -92,14 +79,12 @@ fn poll(
     has_looked: bool,
     cx: &mut Context<'_>,
 ) -> Poll<bool> {
-    if !client.waker.borrow().will_wake(cx.waker()) {
-        *client.waker.borrow_mut() = cx.waker().clone();
-    }
+    client.waker.borrow_mut().clone_from(cx.waker());
     let mut has_read = false;
     for _ in 0..MAX_ROUNDS {
         let now = worker.thread.now();
-        Client::pump(client, worker, now);
         let core = &mut *client.core.borrow_mut();
+        core.pump(&Turn { client, worker, now });
         if std::mem::take(&mut has_read) {
             worker.thread.awake.heard(core.session.id(), core.in_flight.count(), now);
         }
@@ -123,7 +108,7 @@ fn poll(
                 has_read = true;
                 continue;
             }
-            if core.thread.is_ending() && core.is_idle() {
+            if core.thread.is_ending.get() && core.is_idle() {
                 if has_looked {
                     core.connection.stop_reading();
                 }
@@ -159,7 +144,7 @@ fn poll_timer(
         *timer = None;
         return false;
     };
-    let at = core.thread.wake_time(at);
+    let at = core.thread.stall_clock.to_system(at);
     let timer = timer.get_or_insert_with(|| Box::pin(sleep_until(at)));
     if timer.deadline() != at {
         timer.as_mut().reset(at);

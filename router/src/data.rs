@@ -138,6 +138,10 @@ async fn tick(worker: Rc<Worker>) {
 
 async fn take_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>) {
     while let Some((command, reply)) = requests.recv().await {
-        spawn_local(client_task::submit(command, reply, Rc::clone(&worker)));
+        let worker = Rc::clone(&worker);
+        spawn_local(async move {
+            // The HTTP client may be gone, and nobody else wants the reply.
+            client_task::submit(0, command, &worker).await.map(|bytes| reply.send(bytes))
+        });
     }
 }

@@ -18,6 +18,7 @@ use crate::merge::Gather;
 use crate::rename;
 use crate::route::{Route, route};
 use crate::scripts::{self, Naming};
+use crate::thread::Thread;
 use crate::transaction::work_of;
 use crate::upstream::{Destination, Upstream};
 use crate::wait_reason::WaitReason;
@@ -27,52 +28,41 @@ use crate::worker::{Owned, Worker};
 const ONE_DATABASE: &str = "ERR there is database 0 alone until every server has been upgraded";
 
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
-struct Turn<'a> {
-    client: &'a Rc<Client>,
-    worker: &'a Rc<Worker>,
-    now: Instant,
+pub(crate) struct Turn<'a> {
+    pub(crate) client: &'a Rc<Client>,
+    pub(crate) worker: &'a Rc<Worker>,
+    pub(crate) now: Instant,
 }
 
-impl Client {
+impl Core {
     /// Sends everything that can be sent now.
-    pub(crate) fn pump(client: &Rc<Self>, worker: &Rc<Worker>, now: Instant) {
-        let core = &mut *client.core.borrow_mut();
-        let turn = &Turn { client, worker, now };
-        while !core.connection.is_closed() && core.go_on(turn) && !core.is_full() {
-            match core.connection.decode() {
+    pub(crate) fn pump(&mut self, turn: &Turn) {
+        while !self.connection.is_closed() && self.go_on(turn) && !self.is_full() {
+            match self.connection.decode() {
                 Ok(None) => break,
-                Ok(Some(Decoded::Command(command))) => core.accept(command, turn),
+                Ok(Some(Decoded::Command(command))) => self.accept(command, turn),
                 Ok(Some(Decoded::Refused(refusal))) => {
-                    core.session.refuse_command();
-                    core.push_reply(|out| refusal.encode(out));
+                    self.session.refuse_command();
+                    self.push_reply(|out| refusal.encode(out));
                 }
                 Err(error) => {
-                    core.push_reply(|out| error.encode(out));
-                    core.connection.discard_input();
+                    self.push_reply(|out| error.encode(out));
+                    self.connection.discard_input();
                     break;
                 }
             }
         }
     }
 
-    /// Takes one command that did not come over the connection.
-    pub(crate) fn put(client: &Rc<Self>, command: Command, worker: &Rc<Worker>) {
-        let turn = &Turn { client, worker, now: worker.thread.now() };
-        client.core.borrow_mut().accept(command, turn);
-    }
-
     /// Takes one step of a rename.
-    pub(crate) fn put_step(client: &Rc<Self>, request: &Request, worker: &Rc<Worker>) {
-        let core = &mut *client.core.borrow_mut();
-        core.overtakes = true;
-        let (hash, [key, _]) = (core.key_hash(), request.keys());
+    pub(crate) fn accept_step(&mut self, request: &Request, turn: &Turn) {
+        self.overtakes = true;
+        let (hash, [key, _]) = (self.key_hash(), request.keys());
         let (frame, point) = (request.command().into_raw(), hash.point(key));
         let work = Work::One { frame, point, writes: true, several: false, sent: false };
-        core.begin(hash.database, 0, work, &Turn { client, worker, now: worker.thread.now() });
+        self.begin(hash.database, 0, work, turn);
     }
-}
 
-impl Core {
     /// Whether new commands may be sent; what waits is sent first.
     fn go_on(&mut self, turn: &Turn) -> bool {
         let changed = self.generation != self.thread.generation();
@@ -83,7 +73,7 @@ impl Core {
         self.generation = self.thread.generation();
         if changed {
             self.retry.reset_backoff();
-            let hash_tags = self.thread.hash_tags();
+            let hash_tags = self.thread.hash_tags.get();
             if std::mem::replace(&mut self.hash_tags, hash_tags) != hash_tags {
                 self.pipeline.rehash(hash_tags);
             }
@@ -145,8 +135,8 @@ impl Core {
         Attempt::Waits
     }
 
-    fn accept(&mut self, command: Command, turn: &Turn) {
-        self.thread.counters.commands.add_one();
+    pub(crate) fn accept(&mut self, command: Command, turn: &Turn) {
+        self.thread.counters.commands.add(1);
         if self.session.is_restricted() {
             if let Some(transaction) = self.session.end_transaction(&command) {
                 self.accept_naming(Naming::Transaction(transaction), turn);
@@ -163,7 +153,7 @@ impl Core {
         let work = match self.route(&command) {
             Route::Local(spec) | Route::One { spec, .. }
                 if needs_databases(spec)
-                    && !self.thread.takes_databases()
+                    && !self.thread.takes_databases.get()
                     && !command.arg_is(1, "0") =>
             {
                 return self.push_reply(|out| encode::error(out, ONE_DATABASE));
@@ -180,13 +170,10 @@ impl Core {
             Route::Local(_) | Route::One { .. } => {
                 return self.accept_naming(Naming::Command(command), turn);
             }
-            Route::Gather(spec) if let Err(error) = spec.check_keys(&command) => {
-                return self.push_reply(|out| encode::error(out, &error));
-            }
             Route::Gather(spec) => Work::Gather(Box::new(Gather::new(spec, command, hash))),
             Route::Rename => Work::Rename(Some(Box::new(command))),
             Route::Walk(mut walk) => {
-                if !self.thread.takes_databases() {
+                if !self.thread.takes_databases.get() {
                     walk.keep_to_one_database();
                 }
                 Work::Walk(walk)
@@ -197,7 +184,7 @@ impl Core {
 
     fn route(&self, command: &Command) -> Route {
         let max_keys_bytes = self.thread.config.keys_reply_bytes_max;
-        route(command, self.key_hash(), random_point, max_keys_bytes)
+        route(command, self.key_hash(), || Point(OsRng.next_u128()), max_keys_bytes)
     }
 
     /// Where the keys of the next command lie.
@@ -209,7 +196,7 @@ impl Core {
     fn accept_naming(&mut self, naming: Naming, turn: &Turn) {
         let (len, hash) = (naming.n_bytes(), self.key_hash());
         let lookups = self.thread.scripts.lookups(&naming);
-        if !lookups.is_empty() && self.thread.takes_databases() {
+        if !lookups.is_empty() && self.thread.takes_databases.get() {
             let hash = KeyHash { database: scripts::DATABASE, ..hash };
             let gather = Box::new(Gather::of_transaction(&lookups, hash));
             let work = Work::Lookup { gather, then: Box::new(naming) };
@@ -223,7 +210,7 @@ impl Core {
 
     /// What is to be asked of servers, and in which database; else the answer.
     fn work_of(&self, naming: Naming) -> Result<(u8, Work), Reply> {
-        let (scripts, hash) = (&self.thread.scripts, self.key_hash());
+        let (Thread { scripts, takes_databases, .. }, hash) = (&*self.thread, self.key_hash());
         match naming {
             Naming::Transaction(mut transaction) => {
                 let resolved = scripts.resolve_all(&mut transaction.commands);
@@ -234,13 +221,11 @@ impl Core {
             Naming::Command(command) => match self.route(&command) {
                 Route::One { point, writes, .. } => {
                     let frame = scripts.resolve(command).into_raw();
-                    Ok((
-                        hash.database,
-                        Work::One { frame, point, writes, several: true, sent: false },
-                    ))
+                    let work = Work::One { frame, point, writes, several: true, sent: false };
+                    Ok((hash.database, work))
                 }
                 _ => match scripts.answer(&command).unwrap_or_else(Reply::Error) {
-                    Reply::Ok if command.arg_is(1, "FLUSH") && self.thread.takes_databases() => {
+                    Reply::Ok if command.arg_is(1, "FLUSH") && takes_databases.get() => {
                         Ok((scripts::DATABASE, Work::Walk(Box::new(Walk::flush(false)))))
                     }
                     reply => Err(reply),
@@ -260,7 +245,9 @@ impl Core {
         slot.parked = None;
         match work {
             Ok((database, mut work)) => {
-                work.enter(database);
+                if let Work::One { frame, .. } = &mut work {
+                    enter_database(frame, database);
+                }
                 (slot.database, slot.work) = (database, work);
             }
             Err(reply) => {
@@ -272,10 +259,12 @@ impl Core {
         true
     }
 
-    fn begin(&mut self, database: u8, len: usize, mut work: Work, turn: &Turn) {
-        work.enter(database);
-        // That of a script may be longer than what the client sent.
-        let len = if let Work::One { frame, .. } = &work { frame.len() } else { len };
+    fn begin(&mut self, database: u8, mut len: usize, mut work: Work, turn: &Turn) {
+        if let Work::One { frame, .. } = &mut work {
+            enter_database(frame, database);
+            // The frame of a script may be longer than what the client sent.
+            len = frame.len();
+        }
         self.pipeline.push(self.session.protocol(), database, len, work);
         if let Attempt::Waits = self.attempt(self.pipeline.len() - 1, turn) {
             self.retry.stall();
@@ -285,7 +274,7 @@ impl Core {
     fn answer_here(&mut self, spec: &'static CommandSpec, command: &Command, worker: &Worker) {
         let outcome = match spec.kind {
             Kind::Server if spec.id == Id::SlowLog => {
-                self.thread.metrics.slow_log().answer(command)
+                self.thread.metrics.slow_log.lock().answer(command)
             }
             Kind::Server => answer_about_server(spec.id, command, &worker.facts()),
             _ => self.answer_about_connection(spec.id, command),
@@ -339,11 +328,7 @@ impl Core {
             Work::Done(_) => Ok(()),
             Work::One { frame, point, writes, sent, .. } => {
                 let upstream = worker.owner(*point, by_table)?.upstream.link(apart);
-                if self.overtakes {
-                    upstream.check_open()?;
-                } else {
-                    upstream.check(*point)?;
-                }
+                upstream.check(*point, self.overtakes)?;
                 upstream.send(frame, to(0), *writes, now);
                 *sent = true;
                 self.in_flight.add();
@@ -366,8 +351,7 @@ impl Core {
                     }
                     let mut frame = gather.frame(&keys);
                     enter_database(&mut frame, *database);
-                    let part = gather.sent(keys);
-                    upstream.send(&frame, to(part), gather.writes(), now);
+                    upstream.send(&frame, to(gather.sent(keys)), gather.writes(), now);
                     self.in_flight.add();
                 }
                 result
@@ -387,10 +371,6 @@ impl Core {
             }
         }
     }
-}
-
-fn random_point() -> Point {
-    Point(OsRng.next_u128())
 }
 
 enum Attempt {
@@ -416,7 +396,7 @@ fn group(
         let point = gather.point(key);
         let found = worker.owner(point, by_table).and_then(|Owned { node, upstream, .. }| {
             let upstream = upstream.link(apart);
-            upstream.check(point)?;
+            upstream.check(point, false)?;
             groups.entry(node).or_insert_with(|| (upstream, Vec::new())).1.push(key);
             Ok(())
         });

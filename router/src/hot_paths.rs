@@ -14,6 +14,7 @@ use tokio::task::LocalSet;
 use tokio::time::Instant;
 
 use crate::client::{Client, Sink};
+use crate::dispatch::Turn;
 use crate::metrics::Metrics;
 use crate::route::{Route, route};
 use crate::scripts::SharedScripts;
@@ -60,13 +61,8 @@ impl Relay {
         let config = Arc::new(Config { threads: 1, ..config });
         let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_wait));
         let metrics = Arc::new(metrics.expect("one thread is not too many"));
-        let worker = Worker::new(Thread::new(
-            0,
-            config,
-            metrics,
-            Arc::new(SystemClock::new()),
-            SharedScripts::new().0,
-        ));
+        let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new().0);
+        let worker = Worker::new(Thread::new(0, config, metrics, clock, scripts));
         let tasks = LocalSet::new();
         let inside = tasks.enter();
         worker.install(Arc::new(table(document)));
@@ -83,12 +79,8 @@ impl Relay {
 
     /// Which server a command with one key goes to.
     pub fn server_of(&self, command: &Command) -> Option<u32> {
-        match route(
-            command,
-            KeyHash::default(),
-            || Point::MIN,
-            self.worker.thread.config.keys_reply_bytes_max,
-        ) {
+        let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
+        match route(command, KeyHash::default(), || Point::MIN, max_keys_bytes) {
             Route::One { point, .. } => self.worker.owner(point, true).ok().map(|owned| owned.node),
             _ => None,
         }
@@ -135,8 +127,7 @@ impl Relay {
         let mut core = self.client.core.borrow_mut();
         core.connection.input().reserve(READ_BYTES);
         core.connection.input().extend_from_slice(bytes);
-        drop(core);
-        Client::pump(&self.client, &self.worker, self.now);
+        core.pump(&Turn { client: &self.client, worker: &self.worker, now: self.now });
     }
 
     fn answer(&mut self, replies: &[Bytes]) {

@@ -1,10 +1,10 @@
 //! Pure. A command over several keys, or a transaction over several points: split into one part a
 //! server, and its answers merged in the order of the keys.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use resp::commands::{CommandSpec, Keys, Kind, Spread};
 use resp::redis::{Reply, Session, Transaction, Watched};
-use resp::{Command, Value};
+use resp::{Command, Protocol, Value};
 use ring::{KeyHash, Point};
 use shard_api::router_protocol::{exec, first_key};
 
@@ -293,6 +293,12 @@ impl Gather {
         self.under_way = self.under_way.saturating_sub(1);
         self.parts.get_mut(part as usize).map(std::mem::take).unwrap_or_default()
     }
+}
+
+pub(crate) fn encoded(value: &Value, protocol: Protocol) -> Bytes {
+    let mut out = BytesMut::new();
+    value.encode(&mut out, protocol);
+    out.freeze()
 }
 
 /// The answer to one command of a transaction, of those for its keys.

@@ -1,10 +1,11 @@
 //! Shell. What the router counts and measures, and how it is exposed.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
+use parking_lot::Mutex;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
@@ -29,11 +30,6 @@ const PAUSE_BOUNDS: [f64; 12] =
 pub(crate) struct Tally(AtomicU64);
 
 impl Tally {
-    /// It happened once more.
-    pub(crate) fn add_one(&self) {
-        self.add(1);
-    }
-
     /// Adds a number of events or bytes.
     pub(crate) fn add(&self, count: usize) {
         self.0.store(self.0.load(Relaxed) + count as u64, Relaxed);
@@ -111,8 +107,8 @@ pub(crate) struct Metrics {
     /// Locked only for writes that had to wait, and by who looks.
     pauses: Mutex<Histogram<u64>>,
     pause_buckets: Buckets,
-    /// Locked only for what is in it, and by who looks.
-    slow_log: Mutex<SlowLog>,
+    /// The latest slow commands. Locked only to add one, or to read them.
+    pub(crate) slow_log: Mutex<SlowLog>,
 }
 
 impl Metrics {
@@ -134,22 +130,16 @@ impl Metrics {
         self.threads.iter().map(|counters| of(counters).0.load(Relaxed)).sum()
     }
 
-    /// The latest commands that took long.
-    pub(crate) fn slow_log(&self) -> MutexGuard<'_, SlowLog> {
-        self.slow_log.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// A write had to wait so long for its range to change its server.
     pub(crate) fn write_pause(&self, pause: Duration) {
         self.pause_buckets.observe(pause.as_secs_f64());
         let micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
-        let mut pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
-        pauses.saturating_record(micros);
+        self.pauses.lock().saturating_record(micros);
     }
 
     /// How long writes had to wait.
     pub(crate) fn write_pauses(&self) -> WritePause {
-        let pauses = self.pauses.lock().unwrap_or_else(PoisonError::into_inner);
+        let pauses = self.pauses.lock();
         let ms = |micros: u64| micros as f64 / 1_000.0;
         WritePause {
             count: pauses.len(),

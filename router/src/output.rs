@@ -37,22 +37,16 @@ impl Output {
 
     /// Appends a piece that may be shared.
     pub(crate) fn push(&mut self, piece: &Bytes) {
-        if piece.len() <= MAX_COPY {
-            self.extend(piece);
-            return;
-        }
-        self.close_tail();
-        self.len += piece.len();
-        self.closed.push_back(piece.clone());
-    }
-
-    /// Appends a copy of these bytes.
-    pub(crate) fn extend(&mut self, bytes: &[u8]) {
-        if self.tail.len() + bytes.len() > MAX_GATHER {
+        let is_long = piece.len() > MAX_COPY;
+        if is_long || self.tail.len() + piece.len() > MAX_GATHER {
             self.close_tail();
         }
-        self.tail.extend_from_slice(bytes);
-        self.len += bytes.len();
+        self.len += piece.len();
+        if is_long {
+            self.closed.push_back(piece.clone());
+        } else {
+            self.tail.extend_from_slice(piece);
+        }
     }
 
     /// Appends what the writer puts into the gathering buffer.
@@ -165,7 +159,7 @@ mod tests {
                 if shared {
                     output.push(&piece);
                 } else {
-                    output.extend(&piece);
+                    output.write(|out| out.extend_from_slice(&piece));
                 }
             }
             prop_assert_eq!(output.len(), expected.len());

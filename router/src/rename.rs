@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use renaming::{Answer, Attempt, Failure, Outcome, Rename, Request};
 use resp::{Command, Protocol, Value};
 use shell::rng::{OsRng, Rng as _};
@@ -16,7 +16,7 @@ use tokio::time::sleep;
 use crate::client;
 use crate::client_task::submit_step;
 use crate::error_replies::{NOT_UNDERSTOOD, is_outcome_unknown};
-use crate::merge::OK;
+use crate::merge::{OK, encoded};
 use crate::upstream::Destination;
 use crate::worker::Worker;
 
@@ -54,9 +54,8 @@ pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, w
             }
         }
     };
-    let mut reply = BytesMut::new();
-    value.encode(&mut reply, Protocol::Resp2);
-    if to.client.complete(to.sequence, to.part, client::Outcome::Reply(reply.freeze())) {
+    let reply = encoded(&value, Protocol::Resp2);
+    if to.client.complete(to.sequence, to.part, client::Outcome::Reply(reply)) {
         to.client.flush();
     }
 }

@@ -69,15 +69,18 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     };
     let point = hash.point(first);
     let one = || one(point);
+    let checked = |route| spec.check_keys(command).map_or_else(Route::Refuse, |()| route);
     match spec.spread {
         Spread::One => one(),
         Spread::Together if !keys.all(|key| hash.joins(point, hash.point(key))) => match spec.id {
-            Id::Rename => spec.check_keys(command).map_or_else(Route::Refuse, |()| Route::Rename),
+            Id::Rename => checked(Route::Rename),
             _ => Route::Refuse(crossslot(hash.hash_tags == HashTags::On)),
         },
         Spread::Together => one(),
         Spread::Elements | Spread::Ok | Spread::Sum if keys.next().is_none() => one(),
-        Spread::Elements | Spread::Ok | Spread::Sum | Spread::Versions => Route::Gather(spec),
+        Spread::Elements | Spread::Ok | Spread::Sum | Spread::Versions => {
+            checked(Route::Gather(spec))
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use crate::client_task::submit_to;
+use crate::client_task::submit;
 use crate::scripts::{DATABASE, keep};
 use crate::worker::Worker;
 
@@ -22,8 +22,8 @@ pub(crate) async fn keep_all(mut news: mpsc::Receiver<Bytes>, worker: Rc<Worker>
         tokio::select! {
             text = news.recv() => match text {
                 None => return,
-                Some(text) if worker.thread.takes_databases() => {
-                    let reply = submit_to(DATABASE, keep(&text), &worker).await;
+                Some(text) if worker.thread.takes_databases.get() => {
+                    let reply = submit(DATABASE, keep(&text), &worker).await;
                     if !reply.as_deref().is_some_and(|reply| reply.starts_with(b"+")) {
                         tracing::debug!(?reply, "a script is not kept in the cluster");
                     }

@@ -22,12 +22,7 @@ pub(crate) struct StallClock {
 }
 
 impl StallClock {
-    /// Begins now.
-    pub(crate) fn start() -> Self {
-        Self::start_at(Instant::now())
-    }
-
-    fn start_at(now: Instant) -> Self {
+    pub(crate) fn start_at(now: Instant) -> Self {
         Self { looked: Cell::new(now), missed: Cell::default() }
     }
 

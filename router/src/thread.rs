@@ -34,12 +34,15 @@ pub(crate) struct Thread {
     /// Those of all threads: a client may load a script over one and run it over another.
     pub(crate) scripts: SharedScripts,
     pub(crate) awake: Awake,
-    stall_clock: StallClock,
+    pub(crate) stall_clock: StallClock,
     generation: Cell<u64>,
-    hash_tags: Cell<HashTags>,
-    takes_databases: Cell<bool>,
+    /// The hash tag setting of the newest table.
+    pub(crate) hash_tags: Cell<HashTags>,
+    /// Whether all shards support databases other than 0, which older releases do not.
+    pub(crate) takes_databases: Cell<bool>,
     next_client: Cell<u64>,
-    is_ending: Cell<bool>,
+    /// Whether the router is shutting down.
+    pub(crate) is_ending: Cell<bool>,
 }
 
 impl Thread {
@@ -59,7 +62,7 @@ impl Thread {
             clock,
             scripts,
             awake: Awake::default(),
-            stall_clock: StallClock::start(),
+            stall_clock: StallClock::start_at(Instant::now()),
             generation: Cell::new(0),
             hash_tags: Cell::new(HashTags::On),
             takes_databases: Cell::new(true),
@@ -73,37 +76,9 @@ impl Thread {
         self.stall_clock.now()
     }
 
-    /// When to wake for an instant of [`Thread::now`].
-    pub(crate) fn wake_time(&self, instant: Instant) -> Instant {
-        self.stall_clock.to_system(instant)
-    }
-
     /// Grows when commands go other ways than before.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.get()
-    }
-
-    /// Which keys lie by their hash tags, by the newest table.
-    #[inline]
-    pub(crate) fn hash_tags(&self) -> HashTags {
-        self.hash_tags.get()
-    }
-
-    /// Whether servers take commands for other databases than 0: not while an upgrade from a
-    /// release without them is under way.
-    #[inline]
-    pub(crate) fn takes_databases(&self) -> bool {
-        self.takes_databases.get()
-    }
-
-    /// Another table says so, or otherwise.
-    pub(crate) fn set_takes_databases(&self, takes_databases: bool) {
-        self.takes_databases.set(takes_databases);
-    }
-
-    /// Another table says so, or otherwise.
-    pub(crate) fn set_hash_tags(&self, hash_tags: HashTags) {
-        self.hash_tags.set(hash_tags);
     }
 
     /// Commands may go other ways from now on: a client that has some under way waits for their
@@ -135,9 +110,9 @@ impl Thread {
     pub(crate) fn client_began(&self) -> bool {
         let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
         if has_room {
-            self.counters.clients_accepted.add_one();
+            self.counters.clients_accepted.add(1);
         } else {
-            self.counters.clients_refused.add_one();
+            self.counters.clients_refused.add(1);
             self.client_ended();
         }
         has_room
@@ -151,16 +126,6 @@ impl Thread {
     /// How long a command may wait for a change of the table.
     pub(crate) fn refusal_wait(&self) -> Duration {
         let wait = self.config.refusal_wait;
-        if self.is_ending() { wait.min(REFUSAL_WAIT_AT_END) } else { wait }
-    }
-
-    /// The router ends.
-    pub(crate) fn begin_end(&self) {
-        self.is_ending.set(true);
-    }
-
-    /// Whether the router ends.
-    pub(crate) fn is_ending(&self) -> bool {
-        self.is_ending.get()
+        if self.is_ending.get() { wait.min(REFUSAL_WAIT_AT_END) } else { wait }
     }
 }

@@ -111,37 +111,27 @@ impl Upstream {
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
-    /// Whether a command on this point has to wait.
+    /// Whether a command on this point has to wait. One that `overtakes` ignores refused ranges.
     #[inline]
-    pub(crate) fn check(&self, point: Point) -> Result<(), WaitReason> {
-        let queue = self.queue.borrow();
-        if queue.blocks_point(point) {
-            return Err(blocked(&queue));
-        }
-        self.check_room(&queue)
-    }
-
-    /// Whether a command has to wait that may overtake refused ones.
-    pub(crate) fn check_open(&self) -> Result<(), WaitReason> {
-        let queue = self.queue.borrow();
-        if queue.is_leaving() { Err(WaitReason::Lost) } else { self.check_room(&queue) }
-    }
-
-    #[inline]
-    fn check_room(&self, queue: &Queue) -> Result<(), WaitReason> {
-        if queue.unsent_bytes() >= self.thread.config.upstream_queue_bytes_max {
-            return Err(WaitReason::Busy(self.node.name.to_string()));
-        }
-        Ok(())
+    pub(crate) fn check(&self, point: Point, overtakes: bool) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.blocks_point(point) && (!overtakes || queue.is_leaving()))
     }
 
     /// Whether a command on a whole range has to wait.
     pub(crate) fn check_range(&self, range: &RingRange) -> Result<(), WaitReason> {
+        self.admit(|queue| queue.blocks_range(range))
+    }
+
+    #[inline]
+    fn admit(&self, is_blocked: impl FnOnce(&Queue) -> bool) -> Result<(), WaitReason> {
         let queue = self.queue.borrow();
-        if queue.blocks_range(range) {
-            return Err(blocked(&queue));
+        if is_blocked(&queue) {
+            return Err(if queue.is_leaving() { WaitReason::Lost } else { WaitReason::Frozen });
         }
-        self.check(range.start())
+        if queue.output().len() >= self.thread.config.upstream_queue_bytes_max {
+            return Err(WaitReason::Busy(self.node.name.to_string()));
+        }
+        Ok(())
     }
 
     /// Queues a command; the task writes it when the other ready tasks had their turn, so that the
@@ -349,7 +339,7 @@ impl Upstream {
                 }
                 Some(refusal) => {
                     self.queue.borrow_mut().refused(refusal.range(), number);
-                    self.thread.counters.refusals(&refusal).add_one();
+                    self.thread.counters.refusals(&refusal).add(1);
                     Outcome::Retry(refusal.into())
                 }
             };
@@ -365,7 +355,7 @@ impl Upstream {
         let repeatable = lost.repeatable_reads();
         for (flight, repeatable) in lost.sent.into_iter().zip(repeatable) {
             let outcome = if flight.writes {
-                self.thread.counters.outcomes_unknown.add_one();
+                self.thread.counters.outcomes_unknown.add(1);
                 Outcome::Reply(error_replies::outcome_unknown(&self.node.name))
             } else if repeatable {
                 Outcome::Retry(WaitReason::Lost)
@@ -403,8 +393,4 @@ impl Upstream {
         let n_bytes = queue.output().len();
         queue.wrote(n_bytes, now);
     }
-}
-
-fn blocked(queue: &Queue) -> WaitReason {
-    if queue.is_leaving() { WaitReason::Lost } else { WaitReason::Frozen }
 }

@@ -80,7 +80,7 @@ impl Worker {
 
     /// Goes over to another table. Connections to servers that stay are kept.
     pub(crate) fn install(&self, table: Arc<Table>) {
-        self.thread.set_takes_databases(!table.one_database);
+        self.thread.takes_databases.set(!table.one_database);
         if self.table.borrow().routes_as(&table) {
             self.table.replace(table);
             return;
@@ -99,11 +99,12 @@ impl Worker {
         });
         let upstreams = upstreams.collect();
         self.upstreams.replace(upstreams);
-        self.thread.set_hash_tags(table.hash_tags);
+        self.thread.hash_tags.set(table.hash_tags);
         self.table.replace(table);
         self.thread.reroute();
         self.retire(old);
-        self.each_client(Client::wake_if_stalled);
+        let is_stalled = |client: &&Rc<Client>| client.core.borrow().retry.is_stalled();
+        self.clients.borrow().values().filter(is_stalled).for_each(|client| client.wake());
     }
 
     /// Ends every connection to a server as soon as nothing on it is unanswered.
@@ -116,7 +117,7 @@ impl Worker {
         for upstream in &upstreams {
             let Node { name, incarnation, .. } = upstream.node();
             let has_moved = |node: &Node| (&node.name, &node.incarnation) == (name, incarnation);
-            upstream.retire(!self.thread.is_ending() && table.nodes.iter().any(has_moved));
+            upstream.retire(!self.thread.is_ending.get() && table.nodes.iter().any(has_moved));
         }
         drop(table);
         self.retired.borrow_mut().extend(upstreams);
@@ -125,7 +126,7 @@ impl Worker {
     /// Whether the router ends, and no connection to a server is left.
     pub(crate) fn has_left(&self) -> bool {
         let is_alone = self.upstreams.borrow().is_empty() && self.retired.borrow().is_empty();
-        self.thread.is_ending() && is_alone
+        self.thread.is_ending.get() && is_alone
     }
 
     /// The connections to the servers, in the order of the table.
@@ -165,18 +166,16 @@ impl Worker {
 
     /// Has every client end as soon as nothing of it is unanswered.
     pub(crate) fn drain_clients(&self) {
-        self.thread.begin_end();
-        self.each_client(Client::wake);
+        self.thread.is_ending.set(true);
+        self.clients.borrow().values().for_each(|client| client.wake());
     }
 
     /// Tells every client that no more commands are taken.
     pub(crate) fn end_clients(&self) {
-        self.each_client(Client::end);
-    }
-
-    fn each_client(&self, tell: impl Fn(&Client)) {
-        let clients: Vec<Rc<Client>> = self.clients.borrow().values().map(Rc::clone).collect();
-        clients.iter().for_each(|client| tell(client));
+        for client in self.clients.borrow().values() {
+            client.core.borrow_mut().connection.stop_reading();
+            client.wake();
+        }
     }
 
     /// What INFO and TIME tell.

@@ -33,10 +33,8 @@ impl Sink {
         let text = |address: io::Result<SocketAddr>| {
             address.map(|address| canonical(address).to_string()).unwrap_or_default()
         };
-        match self {
-            Self::Stream(stream) => (text(stream.peer_addr()), text(stream.local_addr())),
-            Self::Once(_) => Default::default(),
-        }
+        let Self::Stream(stream) = self else { return Default::default() };
+        (text(stream.peer_addr()), text(stream.local_addr()))
     }
 }
 

@@ -89,8 +89,4 @@ impl Pipeline {
             self.first += 1;
         }
     }
-
-    pub(super) fn clear(&mut self) {
-        *self = Self { first: self.first, ..Self::default() };
-    }
 }

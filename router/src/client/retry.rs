@@ -42,7 +42,7 @@ impl Retry {
     /// A command came back unexecuted. The first retry is immediate; later ones back off.
     pub(super) fn refused(&mut self, now: Instant) {
         let pause = |retries: u32| BACKOFF.0.saturating_mul(1 << retries.min(6)).min(BACKOFF.1);
-        self.is_stalled = true;
+        self.stall();
         self.due = self.attempts.checked_sub(1).map(|retries| now + pause(retries));
         self.attempts = self.attempts.saturating_add(1);
     }

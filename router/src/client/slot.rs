@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use resp::redis::Session;
 use resp::{Command, Protocol, Value};
 use ring::{HashTags, KeyHash, Point};
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 
 use super::in_flight::InFlight;
 use crate::error_replies::error_reply;
-use crate::merge::Gather;
+use crate::merge::{Gather, encoded};
 use crate::scripts::{self, Naming};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
@@ -67,15 +67,6 @@ pub(crate) enum Work {
 pub(crate) fn enter_database(frame: &mut Bytes, database: u8) {
     if database != 0 {
         *frame = in_database(frame, database);
-    }
-}
-
-impl Work {
-    /// Says it where the frame is made once and for all.
-    pub(crate) fn enter(&mut self, database: u8) {
-        if let Self::One { frame, .. } = self {
-            enter_database(frame, database);
-        }
     }
 }
 
@@ -252,10 +243,4 @@ fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
         return reply;
     }
     Value::parse(&reply).map_or(reply, |value| encoded(&value, protocol))
-}
-
-fn encoded(value: &Value, protocol: Protocol) -> Bytes {
-    let mut out = BytesMut::new();
-    value.encode(&mut out, protocol);
-    out.freeze()
 }

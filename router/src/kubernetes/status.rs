@@ -27,16 +27,12 @@ pub(crate) fn status(cluster: &ClusterName, facts: &Facts, table: &Table) -> Sta
         return Status { epoch: table.ring_epoch, reasons, servers, ..Status::default() };
     };
     let told = read(object);
-    let mut rebalance = told.rebalance.as_ref().map(rebalance);
-    if let Some(rebalance) = &mut rebalance {
-        rebalance.epoch = table.ring_epoch;
-    }
     let mut status = Status {
         epoch: table.ring_epoch,
         state: state(&told, facts.document.is_some()),
         reasons: reasons(&told.conditions),
         servers: servers(facts, table, &told.servers),
-        rebalance,
+        rebalance: told.rebalance.as_ref().map(|told| rebalance(told, table.ring_epoch)),
         last_rebalance: None,
         lost: Vec::new(),
         hash_tags: table.hash_tags.share(),
@@ -125,12 +121,13 @@ fn servers(facts: &Facts, table: &Table, told: &[ServerState]) -> Vec<ServerStat
         .map(|name| {
             let told = told.iter().find(|server| server.name == *name);
             let place = facts.servers.get(name);
+            let member = document.and_then(|it| it.listed().find(|member| member.name == *name));
             let is_ready = told.map(|told| told.ready);
             ServerStatus {
                 name: name.clone(),
                 incarnation: told
                     .and_then(|told| told.incarnation.clone())
-                    .or_else(|| incarnation(document, name)),
+                    .or_else(|| member.map(|member| member.incarnation.clone())),
                 address: place.map(|place| place.addresses.resp.clone()),
                 ready: is_ready.unwrap_or_else(|| place.is_some_and(|place| place.is_serving)),
                 role: told.map_or_else(|| role(document, name), |told| role_of(&told.role)),
@@ -140,11 +137,6 @@ fn servers(facts: &Facts, table: &Table, told: &[ServerState]) -> Vec<ServerStat
             }
         })
         .collect()
-}
-
-fn incarnation(document: Option<&RingDocument>, name: &str) -> Option<String> {
-    let mut listed = document?.listed();
-    listed.find(|member| member.name == name).map(|member| member.incarnation.clone())
 }
 
 fn role(document: Option<&RingDocument>, name: &str) -> ServerRole {
@@ -178,10 +170,11 @@ fn shares(table: &Table) -> BTreeMap<&str, f64> {
     shares
 }
 
-fn rebalance(told: &RebalanceStatus) -> Rebalance {
+fn rebalance(told: &RebalanceStatus, epoch: u64) -> Rebalance {
     let count = |number: i64| u64::try_from(number).unwrap_or_default();
     let servers = |number: i32| usize::try_from(number).unwrap_or_default();
     Rebalance {
+        epoch,
         from: servers(told.from),
         to: servers(told.to),
         keys_moved: count(told.keys_moved),

@@ -53,7 +53,6 @@ struct Block {
 const NEVER: u64 = u64::MAX;
 
 /// What is lost with a connection.
-#[derive(Default)]
 pub(crate) struct Lost {
     /// Handed to the socket: may have been applied.
     pub(crate) sent: Vec<Flight>,
@@ -126,11 +125,6 @@ impl Queue {
     /// Whether some point of the range is in a refused range.
     pub(crate) fn blocks_range(&self, range: &RingRange) -> bool {
         self.blocks.iter().any(|block| block.range.intersection(range).is_some())
-    }
-
-    /// Bytes that are not written yet.
-    pub(crate) fn unsent_bytes(&self) -> usize {
-        self.output.len()
     }
 
     /// Whether nothing is sent or about to be.

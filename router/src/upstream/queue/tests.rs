@@ -102,7 +102,7 @@ fn what_was_written_whole_may_have_been_applied() {
     assert_eq!((lost.sent.len(), lost.unsent.len()), (1, 2));
     assert!(case.queue.is_empty());
     case.push(1);
-    assert_eq!(case.queue.unsent_bytes(), len);
+    assert_eq!(case.queue.output().len(), len);
     case.queue.wrote(len, case.now);
     let lost = case.queue.take_lost(case.now);
     assert_eq!((lost.sent.len(), lost.unsent.len()), (1, 0));
@@ -130,7 +130,7 @@ fn what_waits_too_long_for_a_connection_is_taken_out() {
     case.push(1);
     assert_eq!(case.queue.expire(begin).len(), 2);
     assert_eq!(case.queue.expire(begin).len(), 0);
-    assert_eq!(case.queue.unsent_bytes(), frame().len());
+    assert_eq!(case.queue.output().len(), frame().len());
     assert_eq!(case.queue.silent_since(), Some(begin));
     case.queue.wrote(frame().len(), case.now);
     assert_eq!(case.queue.silent_since(), Some(case.now));
