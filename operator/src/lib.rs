@@ -48,3 +48,5 @@ mod write_status;
 
 pub use app::run;
 pub use config::Config;
+#[doc(hidden)]
+pub use metrics::sample_metrics;

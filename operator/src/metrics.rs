@@ -98,6 +98,22 @@ impl Metrics {
     }
 }
 
+/// The text of `/metrics` with a sample in every family, for the reference and the compatibility
+/// test. A running operator omits the families that have no sample yet.
+pub fn sample_metrics() -> anyhow::Result<String> {
+    let all = Metrics::new();
+    let cluster = labels(&"default/sample".parse()?);
+    all.requests.get_or_create(&RequestLabels { verb: "", resource: String::new() }).inc();
+    all.reconciles.get_or_create(&OutcomeLabels { outcome: "" }).inc();
+    all.copies.leader_changes.get_or_create(&cluster).inc();
+    for gauge in all.copies.gauges.iter().chain([&all.unreconciled]) {
+        gauge.get_or_create(&cluster).inc();
+    }
+    let mut text = String::new();
+    text::encode(&mut text, &all.registry)?;
+    Ok(text)
+}
+
 fn verb(method: &Method, query: &str) -> &'static str {
     match *method {
         Method::GET if query.split('&').any(|one| one == "watch=true") => "watch",
@@ -140,6 +156,13 @@ mod tests {
         let line = "ringkv_operator_unreconciled_seconds{kvcluster=\"shop/demo\"} 300\n";
         assert!(metrics.text().unwrap().contains(line));
         assert!(metrics.trouble().unwrap().contains("shop/demo"));
+    }
+
+    #[test]
+    fn the_sample_has_every_registered_metric() {
+        // The registry has no iterator, but its debug output has a descriptor for each metric.
+        let registered = format!("{:?}", Metrics::new().registry).matches("Descriptor {").count();
+        assert_eq!(sample_metrics().unwrap().matches("# TYPE ").count(), registered);
     }
 
     #[test]

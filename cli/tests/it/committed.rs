@@ -1,22 +1,7 @@
 //! What is committed and derived from the program is up to date.
 
-use std::collections::BTreeSet;
-use std::fs;
-use std::path::Path;
-
-use serde_json::Value;
-
 use crate::printed;
-
-/// A file of the repository.
-pub(crate) fn read(path: &str) -> String {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    fs::read_to_string(root.join(path)).expect(path)
-}
-
-pub(crate) fn schema_of_values(chart: &str) -> Value {
-    serde_json::from_str(&read(&format!("charts/{chart}/values.schema.json"))).expect("JSON")
-}
+use crate::repository::{crd_version, fields, read, schema_of_values};
 
 #[test]
 fn what_the_program_prints_is_committed() {
@@ -41,23 +26,10 @@ fn charts_have_the_version_of_the_binary() {
     }
 }
 
-/// Every property of a schema, with those that it is part of.
-pub(crate) fn fields(schema: &Value, path: &str) -> BTreeSet<String> {
-    let mut all = BTreeSet::new();
-    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
-        let path = format!("{path}{name}");
-        all.extend(fields(field, &format!("{path}.")));
-        all.extend(fields(&field["items"], &format!("{path}.")));
-        all.insert(path);
-    }
-    all
-}
-
 /// What the chart passes on without describing its parts has all of them.
 #[test]
 fn every_field_of_a_cluster_can_be_set_by_its_chart() {
-    let definition = serde_json::to_value(crd::definition()).expect("it is JSON");
-    let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
+    let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];
     let (specified, values) =
         (fields(&schema["properties"]["spec"], ""), fields(&schema_of_values("kvcluster"), ""));
     assert!(specified.len() > 20, "{specified:?}");

@@ -6,8 +6,10 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 mod committed;
+mod components;
 mod local;
 mod released;
+mod repository;
 mod signals;
 mod usage;
 

@@ -1,148 +1,129 @@
-//! What was once offered stays.
+//! Every public name of an earlier release still exists.
 
 use std::collections::BTreeSet;
-use std::net::{Ipv4Addr, TcpListener};
+use std::fs;
+use std::path::Path;
 
 use serde_json::Value;
 
-use crate::committed::{fields, schema_of_values};
-use crate::{Running, command, exchange, free_port, http, printed, until};
+use crate::components::Components;
+use crate::repository::{crd_version, fields, root, schema_of_values};
+use crate::{exchange, printed};
 
-/// Names, indented, below what they are names of.
+/// Headings, each followed by indented lines of names.
 const RELEASED: &str = include_str!("released.txt");
 
 #[test]
 fn nothing_that_was_released_is_gone() {
-    let program = Program::start();
+    let (components, help) = (Components::start(), printed("help-markdown"));
     let mut gone = Vec::new();
-    let (mut whose, mut offered) = ("", BTreeSet::new());
+    let (mut heading, mut offered) = ("", BTreeSet::new());
     for line in RELEASED.lines().filter(|line| !line.starts_with('#') && !line.is_empty()) {
         let Some(names) = line.strip_prefix("  ") else {
-            (whose, offered) = (line, program.offers(line));
+            (heading, offered) = (line, current_names(&components, &help, line));
             continue;
         };
         let missing = names.split(' ').filter(|name| !offered.contains(*name));
-        gone.extend(missing.map(|name| format!("{whose}: {name}")));
+        gone.extend(missing.map(|name| format!("{heading}: {name}")));
     }
     assert!(gone.is_empty(), "docs/compatibility.md promises that these stay: {gone:#?}");
 }
 
-/// Every role at work, as far as that goes without Kubernetes.
-struct Program {
-    _running: [Running; 2],
-    _directory: tempfile::TempDir,
-    _api_server: TcpListener,
-    reference: String,
-    resp: u16,
-    /// Where each role answers HTTP.
-    http: [(&'static str, u16); 4],
+/// Covers the parts of `/status` that only appear with replication, a rebalance or lost data.
+#[test]
+fn a_released_status_is_parsed_and_written_with_all_its_keys() {
+    let released = include_str!("released_status.json");
+    let status: rebalance::Status = serde_json::from_str(released).expect("a status");
+    let written = keys(&serde_json::to_value(status).expect("JSON"), "");
+    let released = keys(&serde_json::from_str(released).expect("JSON"), "");
+    assert_eq!(&released - &written, BTreeSet::new());
 }
 
-impl Program {
-    fn start() -> Self {
-        let directory = tempfile::tempdir().expect("a directory");
-        let data = directory.path().join("data");
-        let [resp, router, coordinator, operator] = [(); 4].map(|()| free_port());
-        let cluster = Running::start(&format!(
-            "local --nodes 1 --data {} --resp-port {resp} --http-port {router} \
-             --coordinator-port {coordinator}",
-            data.display()
-        ));
-        let is_ready =
-            |port| http(port, "GET", "/readyz").is_some_and(|text| text.contains(" 200 "));
-        until("the cluster serves", || is_ready(router));
-        let file = std::fs::read(data.join("cluster.json")).expect("written");
-        let file: Value = serde_json::from_slice(&file).expect("JSON");
-        let server = file["servers"][0]["ports"]["http"].as_u64().expect("a port");
+#[test]
+fn an_alias_counts_as_a_flag_but_a_mention_does_not() {
+    let help = "\n## `x`\n      --new <N>  Unlike --other [default: 3] [aliases: --old, --older]\n";
+    let names = arguments(help, "x");
+    assert!(["--new", "--old", "--older"].iter().all(|name| names.contains(*name)), "{names:?}");
+    assert!(!names.contains("--other"), "{names:?}");
+}
 
-        // It takes connections and never answers: the operator waits for it.
-        let api_server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        let address = api_server.local_addr().expect("bound");
-        let kubeconfig = directory.path().join("kubeconfig");
-        std::fs::write(&kubeconfig, KUBECONFIG.replace("ADDRESS", &address.to_string()))
-            .expect("writable");
-        let mut waiting = command(&format!("operator --image x --http 127.0.0.1:{operator}"));
-        let waiting = Running(waiting.env("KUBECONFIG", kubeconfig).spawn().expect("runs"));
-        until("the operator answers", || http(operator, "GET", "/healthz").is_some());
-
-        let http = [
-            ("a server", u16::try_from(server).expect("a port")),
-            ("a router", router),
-            ("a coordinator", coordinator),
-            ("an operator", operator),
-        ];
-        Self {
-            _running: [cluster, waiting],
-            _directory: directory,
-            _api_server: api_server,
-            reference: printed("help-markdown"),
-            resp,
-            http,
+/// The names that exist today under a heading of released.txt.
+fn current_names(components: &Components, help: &str, heading: &str) -> BTreeSet<String> {
+    match heading {
+        "Redis commands" => {
+            let reply = exchange(components.resp, "COMMAND LIST\r\nQUIT\r\n").expect("a reply");
+            reply.lines().map(str::to_uppercase).collect()
         }
-    }
-
-    /// All names below this heading.
-    fn offers(&self, heading: &str) -> BTreeSet<String> {
-        if let Some((what, port)) = self.asked_by_http(heading) {
-            return if what == "metrics" { metrics(port) } else { paths(port, what) };
+        "keys of /status" => {
+            let response = components.request("a router", "GET", "/status");
+            let (_, body) = response.split_once("\r\n\r\n").expect("a body");
+            keys(&serde_json::from_str(body).expect("JSON"), "")
         }
-        match heading {
-            "Redis commands" => {
-                let answer = exchange(self.resp, "COMMAND LIST\r\nQUIT\r\n").expect("an answer");
-                answer.lines().map(str::to_uppercase).collect()
+        "KvCluster of ringkv.dev/v1alpha1" => {
+            fields(&crd_version("v1alpha1")["schema"]["openAPIV3Schema"], "")
+        }
+        "printer columns" => {
+            let version = crd_version("v1alpha1");
+            let columns = version["additionalPrinterColumns"].as_array().expect("a list");
+            columns.iter().filter_map(|it| it["name"].as_str()).map(str::to_owned).collect()
+        }
+        // Only Kubernetes could provoke these, so the source code stands in for the program.
+        "condition types and reasons" => string_literals(&root().join("crates/crd/src")),
+        "event reasons" => string_literals(&root().join("operator/src")),
+        _ => match (heading.split_once(" of "), heading.strip_prefix("charts/")) {
+            (Some(("metrics", component)), _) => {
+                components.metrics(component).into_iter().map(|metric| metric.name).collect()
             }
-            "KvCluster of ringkv.dev/v1alpha1" => {
-                let definition = serde_json::to_value(crd::definition()).expect("it is JSON");
-                let versions = definition["spec"]["versions"].as_array().expect("a list");
-                let version = versions.iter().find(|version| version["name"] == "v1alpha1");
-                fields(&version.expect("the version")["schema"]["openAPIV3Schema"], "")
-            }
-            _ => match heading.strip_prefix("charts/") {
-                Some(chart) => fields(&schema_of_values(chart), ""),
-                None => arguments(&self.reference, heading),
-            },
-        }
-    }
-
-    /// `GET of a router` as the method and the router's port.
-    fn asked_by_http<'a>(&self, heading: &'a str) -> Option<(&'a str, u16)> {
-        let (what, role) = heading.split_once(" of ")?;
-        let (_, port) = self.http.iter().find(|(name, _)| *name == role)?;
-        Some((what, *port))
+            (Some((method, component)), _) => paths(components, component, method),
+            (None, Some(chart)) => fields(&schema_of_values(chart), ""),
+            (None, None) => arguments(help, heading),
+        },
     }
 }
 
-const KUBECONFIG: &str = r#"{"apiVersion": "v1", "kind": "Config", "current-context": "test",
-    "clusters": [{"name": "test", "cluster": {"server": "http://ADDRESS"}}],
-    "users": [{"name": "test", "user": {}}],
-    "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}"#;
-
-/// Those of the released paths that take this method: each says which ones it takes.
-fn paths(port: u16, method: &str) -> BTreeSet<String> {
-    let takes_it = |path: &&str| {
-        let answer = http(port, "OPTIONS", path).expect("an answer").to_lowercase();
-        let allowed = answer.lines().find_map(|line| line.strip_prefix("allow: "));
+/// The released paths for which the `Allow` header of a component lists the method.
+fn paths(components: &Components, component: &str, method: &str) -> BTreeSet<String> {
+    let is_allowed = |path: &&str| {
+        let response = components.request(component, "OPTIONS", path).to_lowercase();
+        let allowed = response.lines().find_map(|line| line.strip_prefix("allow: "));
         allowed.is_some_and(|methods| methods.split(',').any(|one| one == method.to_lowercase()))
     };
     let paths = RELEASED.split_whitespace().filter(|word| word.starts_with('/'));
-    paths.filter(takes_it).map(str::to_owned).collect()
+    paths.filter(is_allowed).map(str::to_owned).collect()
 }
 
-/// Their names as those of their samples begin.
-fn metrics(port: u16) -> BTreeSet<String> {
-    let text = http(port, "GET", "/metrics").expect("an answer");
-    let types = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
-    types
-        .map(|(name, kind)| name.to_owned() + if kind == "counter" { "_total" } else { "" })
-        .collect()
-}
-
-/// The subcommands, arguments and options of a command, as the reference has them.
-fn arguments(reference: &str, command: &str) -> BTreeSet<String> {
-    let section =
-        reference.split("\n## ").find_map(|text| text.strip_prefix(&format!("`{command}`")));
+/// The subcommands, arguments, flags and visible aliases in the help text of a command.
+fn arguments(help: &str, command: &str) -> BTreeSet<String> {
+    let section = help.split("\n## ").find_map(|text| text.strip_prefix(&format!("`{command}`")));
     let section = section.unwrap_or_default().split("\nExamples:").next().unwrap_or_default();
     let lines = section.lines().filter_map(|line| line.strip_prefix("  "));
     let names = lines.filter_map(|line| line.trim_start().split("  ").next());
-    names.flat_map(|names| names.split([',', ' '])).map(str::to_owned).collect()
+    let aliases = section.split("[alias").skip(1).filter_map(|rest| rest.split([':', ']']).nth(1));
+    names.chain(aliases).flat_map(|names| names.split([',', ' '])).map(str::to_owned).collect()
+}
+
+/// The dotted path of every key in a JSON value.
+fn keys(value: &Value, prefix: &str) -> BTreeSet<String> {
+    let elements = value.as_array().into_iter().flatten();
+    let mut all: BTreeSet<String> = elements.flat_map(|element| keys(element, prefix)).collect();
+    for (key, value) in value.as_object().into_iter().flatten() {
+        all.extend(keys(value, &format!("{prefix}{key}.")));
+        all.insert(format!("{prefix}{key}"));
+    }
+    all
+}
+
+/// The string literals in the Rust files under a path, without those in tests and comments.
+fn string_literals(path: &Path) -> BTreeSet<String> {
+    if path.file_stem().is_some_and(|name| name == "tests") {
+        return BTreeSet::new();
+    }
+    if let Ok(entries) = fs::read_dir(path) {
+        return entries.flat_map(|it| string_literals(&it.expect("readable").path())).collect();
+    }
+    let is_rust = path.extension().is_some_and(|extension| extension == "rs");
+    let text = if is_rust { fs::read_to_string(path).expect("readable") } else { String::new() };
+    let lines = text.lines().take_while(|line| *line != "mod tests {");
+    let code = lines.filter(|line| !line.trim_start().starts_with("//"));
+    code.flat_map(|line| line.split('"').skip(1).step_by(2)).map(str::to_owned).collect()
 }

@@ -27,8 +27,8 @@ pub(super) struct Labels {
 /// See the module.
 #[derive(Debug, Default)]
 pub(crate) struct CopyMetrics {
-    gauges: [Family<Labels, Gauge>; GAUGES.len()],
-    leader_changes: Family<Labels, Counter>,
+    pub(super) gauges: [Family<Labels, Gauge>; GAUGES.len()],
+    pub(super) leader_changes: Family<Labels, Counter>,
 }
 
 impl CopyMetrics {

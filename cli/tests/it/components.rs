@@ -1,0 +1,110 @@
+//! One running instance of every component, as far as that is possible without Kubernetes.
+
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::process::Stdio;
+
+use serde_json::Value;
+
+use crate::{Running, command, free_port, http, until};
+
+const KUBECONFIG: &str = r#"{"apiVersion": "v1", "kind": "Config", "current-context": "test",
+    "clusters": [{"name": "test", "cluster": {"server": "http://ADDRESS"}}],
+    "users": [{"name": "test", "user": {}}],
+    "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}]}"#;
+
+/// The processes, which are killed when this is dropped, and their ports.
+pub(crate) struct Components {
+    _processes: [Running; 4],
+    _directory: tempfile::TempDir,
+    _api_server: TcpListener,
+    /// The router's port for Redis clients.
+    pub(crate) resp: u16,
+    /// The HTTP port of each component, by its name in released.txt.
+    http: [(&'static str, u16); 6],
+}
+
+impl Components {
+    pub(crate) fn start() -> Self {
+        let directory = tempfile::tempdir().expect("a directory");
+        let [resp, router, coordinator, replica, host, operator] = [(); 6].map(|()| free_port());
+
+        // It accepts connections and never responds, so its clients keep waiting.
+        let api_server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
+        let silent = api_server.local_addr().expect("bound").to_string();
+        let kubeconfig = directory.path().join("kubeconfig");
+        fs::write(&kubeconfig, KUBECONFIG.replace("ADDRESS", &silent)).expect("writable");
+
+        let node =
+            format!("node --name kv-0 --cluster {:032x} --resp 127.0.0.1:0 --peer 127.0.0.1:0", 1);
+        let processes = [
+            format!(
+                "local --nodes 1 --data local --resp-port {resp} --http-port {router} \
+                 --coordinator-port {coordinator}"
+            ),
+            format!(
+                "{node} --data replica --http 127.0.0.1:{replica} --coordinator http://{silent} \
+                 --copy 127.0.0.1:0 --host kv-0 --group 1"
+            ),
+            format!("{node} --data host --http 127.0.0.1:{host} --kubernetes default/kv"),
+            format!("operator --image x --http 127.0.0.1:{operator}"),
+        ]
+        .map(|arguments| {
+            let mut command = command(&arguments);
+            command.current_dir(directory.path()).env("KUBECONFIG", &kubeconfig);
+            Running(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("runs"))
+        });
+
+        let is_ok = |port, path| http(port, "GET", path).is_some_and(|it| it.contains(" 200 "));
+        until("the cluster is ready", || is_ok(router, "/readyz"));
+        for (name, port) in [("replica", replica), ("host", host), ("operator", operator)] {
+            until(&format!("the {name} responds"), || http(port, "GET", "/healthz").is_some());
+        }
+        let file = fs::read(directory.path().join("local/cluster.json")).expect("written");
+        let file: Value = serde_json::from_slice(&file).expect("JSON");
+        let shard = file["servers"][0]["ports"]["http"].as_u64().expect("a port");
+
+        let http = [
+            ("a shard", u16::try_from(shard).expect("a port")),
+            ("a replica", replica),
+            ("a host", host),
+            ("a router", router),
+            ("a coordinator", coordinator),
+            ("an operator", operator),
+        ];
+        Self { _processes: processes, _directory: directory, _api_server: api_server, resp, http }
+    }
+
+    /// The HTTP response of a component, such as "a router", with its headers.
+    pub(crate) fn request(&self, component: &str, method: &str, path: &str) -> String {
+        let (_, port) = self.http.iter().find(|(name, _)| *name == component).expect(component);
+        http(*port, method, path).expect("a response")
+    }
+
+    /// The metrics that a component exports.
+    pub(crate) fn metrics(&self, component: &str) -> Vec<Metric> {
+        let text = match component {
+            // A running operator omits most of its metrics until it manages a cluster.
+            "an operator" => operator::sample_metrics().expect("valid metrics"),
+            _ => self.request(component, "GET", "/metrics"),
+        };
+        text.split("# HELP ").skip(1).map(|text| Metric::parse(text).expect(text)).collect()
+    }
+}
+
+/// A family of Prometheus metrics.
+pub(crate) struct Metric {
+    /// As in a query: the name of a counter ends in `_total`.
+    pub(crate) name: String,
+}
+
+impl Metric {
+    /// Parses the lines of one family, starting after `# HELP `.
+    fn parse(text: &str) -> Option<Self> {
+        let mut lines = text.lines();
+        let (name, _) = lines.next()?.split_once(' ')?;
+        let (_, kind) = lines.next()?.strip_prefix("# TYPE ")?.split_once(' ')?;
+        let suffix = if kind == "counter" { "_total" } else { "" };
+        Some(Self { name: format!("{name}{suffix}") })
+    }
+}
