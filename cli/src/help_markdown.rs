@@ -1,4 +1,4 @@
-//! Pure. `ringkv help-markdown` (hidden): the reference of the command line, docs/cli.md.
+//! Pure. `ringkv help-markdown` (hidden) prints docs/reference/cli.md.
 
 use clap::{Args, Command, CommandFactory};
 
@@ -6,7 +6,7 @@ use crate::Cli;
 use crate::bars::Console;
 use crate::failure::Failure;
 
-/// Print docs/cli.md.
+/// Print docs/reference/cli.md.
 #[derive(Debug, Args)]
 pub(crate) struct HelpMarkdownArgs {}
 

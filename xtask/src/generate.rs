@@ -12,7 +12,7 @@ use stages::{Options, cargo, root};
 /// files of its own, so it has a copy.
 const DERIVED: [(&str, &[&str]); 2] = [
     ("crd", &["crds/kvclusters.ringkv.dev.yaml", "charts/ringkv/files/kvclusters.ringkv.dev.yaml"]),
-    ("help-markdown", &["docs/cli.md"]),
+    ("help-markdown", &["docs/reference/cli.md"]),
 ];
 
 /// The task; it takes no flags.

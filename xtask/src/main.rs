@@ -35,7 +35,7 @@ const TASKS: &[Task] = &[
     ("kubernetes", "a part of ci: the scenarios on Kubernetes", |flags| {
         e2e::stages(Options::parse(flags)?)
     }),
-    ("generate", "what is derived from the program: KvCluster, docs/cli.md", generate::run),
+    ("generate", "regenerate the CRD and the pages in docs/reference", generate::run),
     ("release", "build the release files, or check them; --help", release::run),
     ("tidy", "rules of this repository that no compiler checks", |_| tidy::run()),
     ("simulate", "the real programs in a simulated world, for many seeds", simulation::run),

@@ -6,7 +6,7 @@ use crate::repository::{crd_version, fields, read, schema_of_values};
 #[test]
 fn what_the_program_prints_is_committed() {
     for (argument, path) in [
-        ("help-markdown", "docs/cli.md"),
+        ("help-markdown", "docs/reference/cli.md"),
         ("crd", "crds/kvclusters.ringkv.dev.yaml"),
         // A chart can only hold files of its own, so it has a copy.
         ("crd", "charts/ringkv/files/kvclusters.ringkv.dev.yaml"),

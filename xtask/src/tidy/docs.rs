@@ -25,7 +25,7 @@ pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
 /// Whether the reference of the command line has a heading for it, or it writes that reference.
 fn has_subcommand(files: &[File], name: &str) -> bool {
     let heading = format!("## `ringkv {name}`");
-    let reference = files.iter().find(|file| file.path == "docs/cli.md");
+    let reference = files.iter().find(|file| file.path == "docs/reference/cli.md");
     name == "help-markdown"
         || reference.is_some_and(|reference| reference.text.lines().any(|line| line == heading))
 }

@@ -8,7 +8,7 @@ fn file(path: &str, text: &str) -> File {
 
 /// Checks one file and expects a finding that contains the text, or none at all.
 fn expect(path: &str, text: &str, finding: Option<&str>) {
-    let found = check(&[file(path, text), file("docs/cli.md", "## `ringkv local`\n")]);
+    let found = check(&[file(path, text), file("docs/reference/cli.md", "## `ringkv local`\n")]);
     match finding {
         Some(expected) => {
             let is_found = found.iter().any(|message| message.contains(expected));
@@ -140,9 +140,9 @@ fn pages_that_any_file_mentions_exist() {
     for path in ["router/src/x.rs", "charts/x/templates/NOTES.txt", "charts/x/README.md"] {
         let mention =
             |page: &str, finding| expect(path, &format!("//! Pure. See {page}.\n"), finding);
-        mention("docs/cli.md#ringkv-local", None);
+        mention("docs/reference/cli.md#ringkv-local", None);
         mention("https://example.org/docs/y.md", None);
         mention("(docs/y.md)", Some("docs/y.md: no such file"));
-        mention("`docs/cli.md#ringkv-nothing`", Some("no such heading"));
+        mention("`docs/reference/cli.md#ringkv-nothing`", Some("no such heading"));
     }
 }
