@@ -1,36 +1,17 @@
-//! Shell. `cargo xtask generate`: writes anew what is derived from the program. Its tests notice
-//! where that was forgotten.
-
-use std::fs;
-use std::path::Path;
+//! Shell. `cargo xtask generate` rewrites the CRD and the pages in docs/reference. The work is done
+//! by the test that checks these files, in cli/tests/it/committed.rs.
 
 use anyhow::{Context, ensure};
-use stages::processes::output_of;
-use stages::{Options, cargo, root};
+use stages::{Build, Options, root};
 
-/// What the program prints with an argument, and the files that hold it. A chart can only have
-/// files of its own, so it has a copy.
-const DERIVED: [(&str, &[&str]); 2] = [
-    ("crd", &["crds/kvclusters.ringkv.dev.yaml", "charts/ringkv/files/kvclusters.ringkv.dev.yaml"]),
-    ("help-markdown", &["docs/reference/cli.md"]),
-];
+const TEST: &str = "committed::generated_files_are_up_to_date";
 
-/// The task; it takes no flags.
+/// Runs the task, which takes no flags.
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     ensure!(flags.is_empty(), "`cargo xtask generate` takes no flags");
-    for (argument, files) in DERIVED {
-        let mut command = cargo(Options::default(), "run");
-        command.args(["--quiet", "--package", "ringkv", "--", argument]);
-        let printed = output_of(command.current_dir(root()))?;
-        for file in files {
-            write(&root().join(file), &printed)?;
-        }
-    }
+    let mut test = Build::Test.tests(Options::default(), &["--quiet", "--test", "it"]);
+    test.args(["--", "--exact", TEST, "--nocapture"]).env("RINGKV_GENERATE", "1");
+    let status = test.current_dir(root()).status().context("cannot run cargo")?;
+    ensure!(status.success(), "generating the files failed: {status}");
     Ok(())
-}
-
-fn write(path: &Path, text: &str) -> anyhow::Result<()> {
-    let is_same = fs::read(path).is_ok_and(|old| old == text.as_bytes());
-    println!("{} {}", if is_same { "as it was:" } else { "written:  " }, path.display());
-    fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))
 }

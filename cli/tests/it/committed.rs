@@ -1,18 +1,35 @@
 //! What is committed and derived from the program is up to date.
 
-use crate::printed;
-use crate::repository::{crd_version, fields, read, schema_of_values};
+use std::{env, fs};
 
+use crate::repository::{crd_version, fields, read, root, schema_of_values};
+use crate::{printed, reference};
+
+/// With `RINGKV_GENERATE` set, this rewrites the stale files instead of failing.
 #[test]
-fn what_the_program_prints_is_committed() {
-    for (argument, path) in [
-        ("help-markdown", "docs/reference/cli.md"),
-        ("crd", "crds/kvclusters.ringkv.dev.yaml"),
+fn generated_files_are_up_to_date() {
+    let mut stale = Vec::new();
+    for (path, text) in [
+        ("crds/kvclusters.ringkv.dev.yaml", printed("crd")),
         // A chart can only hold files of its own, so it has a copy.
-        ("crd", "charts/ringkv/files/kvclusters.ringkv.dev.yaml"),
+        ("charts/ringkv/files/kvclusters.ringkv.dev.yaml", printed("crd")),
+        ("docs/reference/cli.md", printed("help-markdown")),
+        ("docs/reference/commands.md", reference::commands()),
+        ("docs/reference/kvcluster.md", reference::kvcluster()),
+        ("docs/reference/metrics.md", reference::metrics()),
     ] {
-        assert!(read(path) == printed(argument), "{path} is out of date: cargo xtask generate");
+        assert!(!text.is_empty(), "nothing was generated for {path}");
+        if fs::read_to_string(root().join(path)).is_ok_and(|committed| committed == text) {
+            continue;
+        }
+        if env::var_os("RINGKV_GENERATE").is_some() {
+            fs::write(root().join(path), text).expect(path);
+            println!("wrote {path}");
+        } else {
+            stale.push(path);
+        }
     }
+    assert!(stale.is_empty(), "run `cargo xtask generate` to update {stale:#?}");
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! One running instance of every component, as far as that is possible without Kubernetes.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::process::Stdio;
@@ -96,15 +97,25 @@ impl Components {
 pub(crate) struct Metric {
     /// As in a query: the name of a counter ends in `_total`.
     pub(crate) name: String,
+    pub(crate) kind: String,
+    pub(crate) labels: BTreeSet<String>,
+    pub(crate) help: String,
 }
 
 impl Metric {
     /// Parses the lines of one family, starting after `# HELP `.
     fn parse(text: &str) -> Option<Self> {
         let mut lines = text.lines();
-        let (name, _) = lines.next()?.split_once(' ')?;
+        let (name, help) = lines.next()?.split_once(' ')?;
         let (_, kind) = lines.next()?.strip_prefix("# TYPE ")?.split_once(' ')?;
         let suffix = if kind == "counter" { "_total" } else { "" };
-        Some(Self { name: format!("{name}{suffix}") })
+        let pairs = lines.filter_map(|line| line.split(['{', '}']).nth(1));
+        let labels = pairs.flat_map(|pairs| pairs.split(',')).filter_map(|it| it.split_once('='));
+        Some(Self {
+            name: format!("{name}{suffix}"),
+            kind: kind.to_owned(),
+            labels: labels.map(|(name, _)| name.to_owned()).filter(|name| name != "le").collect(),
+            help: help.to_owned(),
+        })
     }
 }

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 mod committed;
 mod components;
 mod local;
+mod reference;
 mod released;
 mod repository;
 mod signals;

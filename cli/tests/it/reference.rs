@@ -1,0 +1,167 @@
+//! Generates the pages in docs/reference, except cli.md, which the program prints itself.
+
+use resp::commands::{COMMANDS, CommandSpec, Id, Kind, Spread};
+use serde_json::Value;
+
+use crate::components::Components;
+use crate::repository::crd_version;
+
+const COMMANDS_INTRODUCTION: &str = "\
+ringkv supports the commands below. [Compatibility](../compatibility.md) lists where they differ
+from Redis.
+
+In the syntax, `[a]` is optional, `(a|b)` is a choice, and `a...` can be repeated. Keys with the
+same hash tag, such as `{user7}:name` and `{user7}:mail`, are always on the same shard.";
+
+const KVCLUSTER_INTRODUCTION: &str = "\
+A `KvCluster` (`ringkv.dev/v1alpha1`) describes one ringkv cluster. Standard Kubernetes types, such
+as affinities and tolerations, are not expanded here. The quoted limits are validation rules, each
+shown as the message with which the API server rejects a value.";
+
+const METRICS_INTRODUCTION: &str = "\
+Each component serves Prometheus metrics at `/metrics` on its HTTP port. A host that runs several
+replicas serves the metrics of all of them, and adds the label `server` with the shard's name.";
+
+/// The keywords of a schema that limit a value, and the text around each limit.
+const LIMITS: [(&str, &str, &str); 5] = [
+    ("minimum", "At least ", "."),
+    ("maximum", "At most ", "."),
+    ("maxLength", "At most ", " characters."),
+    ("maxItems", "At most ", " items."),
+    ("maxProperties", "At most ", " entries."),
+];
+
+/// The page that lists the Redis commands.
+pub(crate) fn commands() -> String {
+    let mut page = page("Redis commands", COMMANDS_INTRODUCTION);
+    for (kind, title) in [
+        (Kind::Read, "Commands that read keys"),
+        (Kind::Write, "Commands that write keys"),
+        (Kind::Range, "Commands on the whole keyspace"),
+        (Kind::Connection, "Connection and transaction commands"),
+        (Kind::Server, "Server commands"),
+    ] {
+        let rows = COMMANDS.iter().filter(|command| command.kind == kind).map(|command| {
+            let syntax = format!("{} {}", command.name.to_uppercase(), command.syntax);
+            let description = format!("{} {}", command.summary, across_shards(command));
+            [code(syntax.trim_end()), description]
+        });
+        page += &section(title, ["Command", "Description"], rows);
+    }
+    page
+}
+
+fn across_shards(command: &CommandSpec) -> &'static str {
+    match (command.kind, command.spread) {
+        _ if command.id == Id::Rename => "It is atomic, even across shards.",
+        (Kind::Range, _) | (_, Spread::One) => "",
+        (_, Spread::Together | Spread::Versions) => "All keys must have the same hash tag.",
+        _ => "The keys can be on different shards, but it is only atomic within one hash tag.",
+    }
+}
+
+/// The page that lists the fields of the custom resource.
+pub(crate) fn kvcluster() -> String {
+    let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];
+    let mut page = page("KvCluster", KVCLUSTER_INTRODUCTION);
+    let header = ["Field", "Type", "Default", "Description", "Limits"];
+    for (title, name) in [("Spec", "spec"), ("Status", "status")] {
+        page += &section(title, header, field_rows(&schema["properties"][name], ""));
+    }
+    let rules = rules(schema).map(|message| [message]);
+    page + &section("Rules for the whole resource", ["Message when the rule is broken"], rules)
+}
+
+/// A row for each field. The fields of embedded Kubernetes types have no description in the CRD.
+fn field_rows(schema: &Value, prefix: &str) -> Vec<[String; 5]> {
+    let mut rows = Vec::new();
+    for (name, field) in schema["properties"].as_object().into_iter().flatten() {
+        let Some(description) = field["description"].as_str() else { continue };
+        let path = format!("{prefix}{name}");
+        let default = match &field["default"] {
+            Value::Null | Value::Object(_) => String::new(),
+            value => code(&plain(value)),
+        };
+        rows.push([code(&path), type_of(field), default, description.to_owned(), limits(field)]);
+        rows.extend(field_rows(field, &format!("{path}.")));
+        rows.extend(field_rows(&field["items"], &format!("{path}[].")));
+    }
+    rows
+}
+
+fn type_of(field: &Value) -> String {
+    if let Some(values) = field["enum"].as_array() {
+        let values = values.iter().filter_map(Value::as_str);
+        return values.map(code).collect::<Vec<_>>().join(" or ");
+    }
+    match field["type"].as_str() {
+        Some("array") => format!("list of {}s", type_of(&field["items"])),
+        Some("object") if field["additionalProperties"].is_object() => "map".to_owned(),
+        other => other.unwrap_or("any").to_owned(),
+    }
+}
+
+fn limits(field: &Value) -> String {
+    let limits = LIMITS.iter().filter_map(|(keyword, before, after)| {
+        Some(format!("{before}{}{after}", plain(field.get(keyword)?)))
+    });
+    limits
+        .chain(rules(field).map(|message| format!("\"{message}\"")))
+        .collect::<Vec<_>>()
+        .join("<br>")
+}
+
+/// The messages of the validation rules, which explain them better than their CEL expressions do.
+fn rules(schema: &Value) -> impl Iterator<Item = String> {
+    let rules = schema["x-kubernetes-validations"].as_array().into_iter().flatten();
+    rules.filter_map(|rule| rule["message"].as_str()).map(|message| message.replace('<', "&lt;"))
+}
+
+/// A JSON value without the quotes of a string or the `.0` of a whole number.
+fn plain(value: &Value) -> String {
+    value.as_str().map_or_else(|| value.to_string().trim_end_matches(".0").into(), str::to_owned)
+}
+
+/// The page that lists the metrics.
+pub(crate) fn metrics() -> String {
+    let components = Components::start();
+    let mut page = page("Metrics", METRICS_INTRODUCTION);
+    for (title, component) in [
+        ("Router", "a router"),
+        ("Shard (from its leader, if it is replicated)", "a shard"),
+        ("Replica of a replicated shard", "a replica"),
+        ("Operator", "an operator"),
+    ] {
+        let mut metrics = components.metrics(component);
+        metrics.sort_by(|left, right| left.name.cmp(&right.name));
+        let rows = metrics.into_iter().map(|metric| {
+            let labels: Vec<String> = metric.labels.iter().map(|label| code(label)).collect();
+            [code(&metric.name), metric.kind, labels.join(", "), metric.help]
+        });
+        page += &section(title, ["Name", "Type", "Labels", "Description"], rows);
+    }
+    page
+}
+
+fn page(title: &str, introduction: &str) -> String {
+    let notice = "<!-- Generated by `cargo xtask generate`. Do not edit. -->";
+    format!("# {title}\n\n{notice}\n\n{introduction}\n")
+}
+
+/// A heading and a table.
+fn section<const N: usize>(
+    title: &str,
+    header: [&str; N],
+    rows: impl IntoIterator<Item = [String; N]>,
+) -> String {
+    let mut text = format!("\n## {title}\n\n| {} |\n|{}\n", header.join(" | "), "---|".repeat(N));
+    for row in rows {
+        let cells = row.map(|cell| cell.trim().replace('\n', " ").replace('|', "\\|"));
+        text += &format!("| {} |\n", cells.join(" | "));
+    }
+    text
+}
+
+fn code(text: &str) -> String {
+    format!("`{text}`")
+}
