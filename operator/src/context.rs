@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crd::KvClusterStatus;
 use crd::api::ClusterName;
-use kube::runtime::events::{Event, Recorder};
+use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource as _, ResourceExt};
 use tokio::sync::mpsc;
@@ -45,8 +45,6 @@ pub(crate) struct Memory {
     /// While the cluster is not paused.
     pub(crate) coordinator: Option<RunningCoordinator>,
     pub(crate) hosting: Option<Hosting>,
-    /// Whether copies wait for some time to pass, or for a machine.
-    pub(crate) is_waiting: bool,
     /// Looks that failed, since the last that did not.
     pub(crate) failures: u32,
 }
@@ -62,15 +60,6 @@ impl Context {
 
     pub(crate) fn memories(&self) -> MutexGuard<'_, BTreeMap<ClusterName, Memory>> {
         self.memories.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Tells what happened, as an event of the cluster.
-    pub(crate) async fn publish(&self, cluster: &Cluster, event: Event) {
-        let (name, reason) = (name_of(cluster), &event.reason);
-        tracing::info!(%name, reason, "{}", event.note.as_deref().unwrap_or_default());
-        if let Err(error) = self.recorder.publish(&event, &cluster.object_ref(&())).await {
-            tracing::debug!(%error, "cannot publish an event");
-        }
     }
 }
 

@@ -2,11 +2,14 @@
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
-use crd::{ConditionType, KvClusterStatus, RebalanceStatus, condition_reasons as reason};
+use crd::{
+    AcceptedLoss, ConditionType, KvClusterStatus, RebalanceStatus, condition_reasons as reason,
+};
 use k8s_openapi::api::core::v1::ObjectReference;
 use kube::runtime::events::{Event, EventType};
 
-use crate::plan::{Replacement, Step};
+use crate::facts::Facts;
+use crate::plan::{Plan, Replacement, Step};
 use crate::validate::ValidCluster;
 
 /// The longest note of an event, in characters.
@@ -91,6 +94,24 @@ pub(crate) fn of_copies(cluster: &ValidCluster, before: &KvClusterStatus) -> Opt
     let note = "spec.copies is 1: two of the three replicas of each shard are being deleted";
     let is_lowered = cluster.copies == 1 && before.is_replicated();
     is_lowered.then(|| warning("ReplicationFactorLowered", "Replicate", note))
+}
+
+/// A warning for each shard that is about to continue from its last replica.
+pub(crate) fn of_last_replicas(facts: &Facts, accepted: &[AcceptedLoss]) -> Vec<Event> {
+    let events = accepted.iter().filter_map(|AcceptedLoss { server, incarnation }| {
+        let (last, loss) = facts.copies.groups.get(server)?.loss.as_ref()?;
+        let note = format!("{server} goes on from its last replica, on {last}");
+        (loss == incarnation).then(|| warning("LossAccepted", "Accept", &note))
+    });
+    events.collect()
+}
+
+/// An event if the StatefulSet was written with a different number of pods.
+pub(crate) fn of_scaling(facts: &Facts, plan: &Plan<'_>, is_written: bool) -> Option<Event> {
+    let (from, to) = (facts.stateful_set.as_ref()?.replicas, plan.pods);
+    (is_written && from != to).then(|| {
+        normal("PodsScaled", format!("Pods{from}To{to}"), &format!("{from} to {to} server pods"))
+    })
 }
 
 /// What has happened between two statuses; `ended` is the change of the ring that has ended in

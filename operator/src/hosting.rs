@@ -17,9 +17,8 @@ use tokio::time::timeout;
 
 use crate::coordinator::tell;
 use crate::facts::Facts;
-use crate::groups::Groups;
-use crate::healing::Healer;
 use crate::infrastructure::Capacity;
+use crate::planner::Planner;
 use crate::validate::ValidCluster;
 use crate::watches::Cluster;
 
@@ -32,11 +31,8 @@ const INSUFFICIENT_STORAGE: u16 = 507;
 
 /// See the module.
 pub(crate) struct Hosting {
-    pub(crate) groups: Groups,
-    pub(crate) healer: Healer,
+    pub(crate) planner: Planner,
     pub(crate) capacity: Capacity,
-    /// See [`crate::facts::CopyFacts`].
-    pub(crate) refusals: Vec<String>,
     /// What it was started with. With another one it has to be started anew.
     settings: (ClusterId, Secret),
     watch: HostWatch,
@@ -60,9 +56,9 @@ impl Hosting {
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         tokio::spawn(tell(said, TELL_EVERY, object, news));
         let client = NodeClient::new(MAX_WAIT).with_token(Some(token));
-        let ((groups, capacity, refusals), healer) = (Default::default(), Healer::new(status));
+        let (planner, capacity) = (Planner::new(status), Capacity::default());
         let settings = (cluster.id, token.clone());
-        Self { groups, healer, capacity, refusals, settings, watch, client }
+        Self { planner, capacity, settings, watch, client }
     }
 
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
@@ -73,12 +69,19 @@ impl Hosting {
     pub(crate) fn look(&mut self, facts: &Facts, document: Option<&RingDocument>) {
         self.watch.follow(&pods(facts));
         let hosts = self.watch.subscribe().borrow().clone();
-        self.groups.learn(hosts, facts, document, since_boot());
-        self.groups.vacating = self.healer.separating().map(str::to_owned);
+        self.planner.observe_hosts(hosts, facts, document, since_boot());
     }
 
-    /// Gives these orders. One that is not carried out is planned again.
-    pub(crate) async fn order(&mut self, facts: &Facts, orders: &[HostOrder]) {
+    /// Sends these commands, and returns whether there were any. One that fails is planned again.
+    /// `lacks_access` means that the Role or NetworkPolicy that a host needs was not applied.
+    pub(crate) async fn send(
+        &mut self,
+        facts: &Facts,
+        mut orders: Vec<HostOrder>,
+        lacks_access: bool,
+    ) -> bool {
+        // Without them, a pod with an unreplicated shard must not become a host.
+        orders.retain(|order| !lacks_access || !matches!(order.seen, Some((_, None))));
         let (pods, client) = (&pods(facts), &self.client);
         let refusals = orders.iter().map(|order| async move {
             let HostOrder { host, server, task, .. } = order;
@@ -92,7 +95,8 @@ impl Hosting {
             }
             None
         });
-        self.refusals = join_all(refusals).await.into_iter().flatten().collect();
+        self.planner.refusals = join_all(refusals).await.into_iter().flatten().collect();
+        !orders.is_empty()
     }
 }
 

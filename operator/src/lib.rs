@@ -1,9 +1,7 @@
 //! Shell. Reconciles `KvCluster` resources and drives every change of their rings.
 //!
-//! One look at a cluster goes in steps: what is there is observed, the specification is validated,
-//! the ring's coordinator is told where the servers are, a plan is made of all that, objects are
-//! built and applied, the plan's steps are taken, and the status is told. What decides is pure;
-//! what acts is a thin shell.
+//! `reconcile.rs` lists the steps of a reconcile. Pure modules make the decisions, and a thin shell
+//! carries them out.
 
 mod api_error;
 mod app;
@@ -31,6 +29,7 @@ mod metrics;
 mod obstacle;
 mod owner;
 mod plan;
+mod planner;
 mod quantity;
 mod reach;
 mod reconcile;
@@ -44,7 +43,6 @@ mod tests;
 mod validate;
 mod view;
 mod watches;
-mod write_status;
 
 pub use app::run;
 pub use config::Config;

@@ -40,6 +40,7 @@ pub(crate) fn refused(code: u16) -> (u16, Value) {
 pub(crate) const REVISION: &str = "demo-new";
 
 /// A cluster `demo` as it is seen; every test changes what it is about.
+#[derive(Clone)]
 pub(crate) struct Case {
     pub(crate) cluster: ValidCluster,
     pub(crate) facts: Facts,

@@ -17,7 +17,12 @@ pub(crate) struct View<'a> {
     pub(crate) ring: &'a Status,
 }
 
-impl View<'_> {
+impl<'a> View<'a> {
+    /// The same cluster and ring, with facts that a later step has derived.
+    pub(crate) fn with(self, facts: &'a Facts) -> Self {
+        Self { facts, ..self }
+    }
+
     /// Whether the server is one of those that are asked for.
     pub(crate) fn is_wanted(&self, server: &str) -> bool {
         self.cluster.wants(server)

@@ -11,11 +11,9 @@ use proptest::prelude::*;
 use proptest::test_runner::{Config, RngSeed, TestRunner};
 
 use super::world::{Power, World};
-use crate::facts::{CopyFacts, Health};
-use crate::groups::Groups;
-use crate::healing::Healer;
+use crate::facts::Health;
 use crate::plan::Step;
-use crate::status::Pending;
+use crate::planner::Planner;
 use crate::tests::{Case, server};
 
 /// `replaceAfterSeconds`; a tick is a second.
@@ -48,9 +46,9 @@ fn fault() -> impl Strategy<Value = Fault> {
 
 struct Run {
     world: World,
+    /// The cluster at rest, to which each tick adds the state of the world.
     case: Case,
-    groups: Groups,
-    healer: Healer,
+    planner: Planner,
     status: KvClusterStatus,
     /// The last tick at which some shard had no quorum.
     last_outage: u64,
@@ -65,8 +63,9 @@ impl Run {
         let mut case = world.case();
         case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
         case.cluster.spec.pvc_retention_policy.when_replaced = policy;
-        let (groups, healer, status, last_reachable, deletions) = Default::default();
-        Self { world, case, groups, healer, status, last_outage: 0, last_reachable, deletions }
+        let (status, last_reachable, deletions) = Default::default();
+        let planner = Planner::new(&status);
+        Self { world, case, planner, status, last_outage: 0, last_reachable, deletions }
     }
 
     fn inject(&mut self, fault: Fault) {
@@ -89,48 +88,40 @@ impl Run {
             Fault::BreakPod(pod) => {
                 self.world.slots.get_mut(&server(pod)).unwrap().is_broken ^= true;
             }
-            Fault::RestartOperator => {
-                (self.groups, self.healer) = (Groups::default(), Healer::new(&self.status));
-            }
+            Fault::RestartOperator => self.planner = Planner::new(&self.status),
         }
     }
 
-    /// One second, and a reconcile in the order of `reconcile.rs`.
+    /// Advances the world by one second, and runs the pure steps of a reconcile against it.
     fn tick(&mut self) {
         self.world.advance();
         self.note_history();
         let now = Duration::from_secs(self.world.tick);
         let wall = Time(Timestamp::UNIX_EPOCH + now);
-        let Self { world, case, groups, healer, status, .. } = self;
-        world.describe(case);
-        groups.learn(world.hosts(), &case.facts, case.document.as_ref(), now);
-        groups.vacating = healer.separating().map(str::to_owned);
-        let orders = case.view(|view| groups.orders(&view, &[], || 1));
-        let moved = healer.moved.clone();
-        case.facts.copies = CopyFacts { moved, ..groups.facts(&case.cluster) };
-        case.facts.copies.volumes =
-            case.view(|view| healer.observe(&view, &status.volume_replacements, now, &wall));
-        let status = self.case.view(|view| view.status(Pending::default(), &self.status, &wall));
-        let deletion = self.case.view(|view| {
-            view.plan().steps.iter().find_map(|step| match step {
-                Step::GiveUpClaim { server, cause, .. } => {
-                    Some(((*server).to_owned(), cause.reason()))
-                }
-                _ => None,
-            })
+        let mut case = self.case.clone();
+        self.world.describe(&mut case);
+        case.view(|observed| {
+            let planner = &mut self.planner;
+            planner.observe_hosts(self.world.hosts(), observed.facts, observed.document, now);
+            let (placed, commands) = planner.place_replicas(observed, &[], || 1);
+            let room = observed.facts.nodes_with_room.clone();
+            let facts =
+                planner.review_volumes(observed.with(&placed), room, &self.status, now, &wall);
+            let view = observed.with(&facts);
+            let plan = view.plan();
+            plan.steps.iter().for_each(|step| self.take(step, &wall));
+            commands.into_iter().for_each(|command| self.world.obey(command));
+            self.status = self.planner.status(view, &plan, false, self.status.clone(), &wall);
         });
-        if let Some((pod, reason)) = deletion {
-            self.judge(&pod, &wall);
-            self.deletions.insert(reason);
+    }
+
+    fn take(&mut self, step: &Step<'_>, wall: &Time) {
+        if let Step::GiveUpClaim { server, cause, .. } = step {
+            self.judge(server, wall);
+            self.deletions.insert(cause.reason());
         }
-        self.case.view(|view| {
-            for step in view.plan().steps {
-                self.world.take(&step);
-                self.healer.moved.extend(step.moves());
-            }
-        });
-        orders.into_iter().for_each(|order| self.world.obey(order));
-        self.status = status;
+        self.world.take(step);
+        self.planner.healer.moved.extend(step.moves());
     }
 
     fn note_history(&mut self) {

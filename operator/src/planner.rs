@@ -1,0 +1,98 @@
+//! Pure. The steps of a reconcile that decide about replicas and volumes, with the state that they
+//! carry from one reconcile to the next. That state lives in memory only.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crd::{AcceptedLoss, KvClusterStatus};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ring::RingDocument;
+use shard_api::{HostOrder, Hosts};
+
+use crate::facts::{CopyFacts, Facts};
+use crate::groups::Groups;
+use crate::healing::Healer;
+use crate::plan::{Plan, Step};
+use crate::status::Pending;
+use crate::view::View;
+
+/// The replica groups and replacement timers of one cluster. `now` is always a monotonic time, and
+/// `wall` the time of day.
+pub(crate) struct Planner {
+    pub(crate) groups: Groups,
+    pub(crate) healer: Healer,
+    /// Why hosts refused the commands of the previous reconcile.
+    pub(crate) refusals: Vec<String>,
+}
+
+impl Planner {
+    /// Starts from the stored status.
+    pub(crate) fn new(status: &KvClusterStatus) -> Self {
+        Self { groups: Groups::default(), healer: Healer::new(status), refusals: Vec::new() }
+    }
+
+    /// Updates the replica groups from the reports of the hosts.
+    pub(crate) fn observe_hosts(
+        &mut self,
+        hosts: Hosts,
+        facts: &Facts,
+        document: Option<&RingDocument>,
+        now: Duration,
+    ) {
+        self.groups.learn(hosts, facts, document, now);
+        self.groups.vacating = self.healer.separating().map(str::to_owned);
+    }
+
+    /// Decides where replicas belong. Returns the observed facts extended by that placement, and
+    /// the commands that bring it about. `draw` returns the ID for a new replica group.
+    pub(crate) fn place_replicas(
+        &mut self,
+        observed: View<'_>,
+        accepted: &[AcceptedLoss],
+        draw: impl Fn() -> u64,
+    ) -> (Facts, Vec<HostOrder>) {
+        let commands = self.groups.orders(&observed, accepted, draw);
+        let (moved, refusals) = (self.healer.moved.clone(), self.refusals.clone());
+        let copies = CopyFacts { moved, refusals, ..self.groups.facts(observed.cluster) };
+        (Facts { copies, ..observed.facts.clone() }, commands)
+    }
+
+    /// Advances the replacement timers. Returns the facts extended by the decision about each
+    /// volume that is unreachable or on the wrong node.
+    pub(crate) fn review_volumes(
+        &mut self,
+        placed: View<'_>,
+        nodes_with_room: BTreeSet<String>,
+        stored: &KvClusterStatus,
+        now: Duration,
+        wall: &Time,
+    ) -> Facts {
+        let facts = Facts { nodes_with_room, ..placed.facts.clone() };
+        let announced = &stored.volume_replacements;
+        let volumes = self.healer.observe(&placed.with(&facts), announced, now, wall);
+        Facts { copies: CopyFacts { volumes, ..facts.copies }, ..facts }
+    }
+
+    /// Returns the next status. The stored one is kept during a brief election or just after the
+    /// operator has started, so that the conditions do not flicker.
+    pub(crate) fn status(
+        &self,
+        view: View<'_>,
+        plan: &Plan<'_>,
+        is_workload_stale: bool,
+        stored: KvClusterStatus,
+        wall: &Time,
+    ) -> KvClusterStatus {
+        if self.healer.is_unsettled() {
+            return stored;
+        }
+        let growing = plan.steps.iter().filter(|step| matches!(step, Step::GrowClaim { .. }));
+        let (outdated_pods, growing_volumes) = (plan.outdated_pods, growing.count());
+        view.status(Pending { outdated_pods, growing_volumes, is_workload_stale }, &stored, wall)
+    }
+
+    /// Whether a decision may change without any event that would trigger a reconcile.
+    pub(crate) fn is_waiting(&self, view: View<'_>) -> bool {
+        self.healer.is_unsettled() || view.facts.wait_for_copies()
+    }
+}

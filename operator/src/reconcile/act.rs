@@ -1,0 +1,101 @@
+//! Shell. The steps that act on the ring, on pods and on PVCs.
+
+use std::time::Duration;
+
+use crd::{AcceptedLoss, KvCluster};
+use handoff::Server;
+use rebalance::Coordinator;
+use shell::clock::since_boot;
+
+use super::Reconcile;
+use crate::healing::Healer;
+use crate::obstacle::Obstacle;
+use crate::plan::{Plan, Step};
+use crate::validate::ValidCluster;
+use crate::{events, steps};
+
+/// The result of taking the steps of a plan.
+#[derive(Default)]
+pub(super) struct Taken {
+    /// Whether a step was skipped because the observed state was outdated.
+    pub(super) has_changed: bool,
+    /// The first failure.
+    pub(super) error: Option<Obstacle>,
+}
+
+/// Sends the desired members of the ring to the coordinator.
+pub(super) fn update_ring(coordinator: &Coordinator, cluster: &ValidCluster, plan: &Plan<'_>) {
+    if let Err(error) = coordinator.set_members(&plan.members) {
+        tracing::debug!(%error, "the servers cannot be asked for yet");
+    }
+    // Routers of another release may not understand a ring that is migrating to hash tags.
+    if cluster.spec.hash_tags && plan.outdated_pods == 0 {
+        coordinator.add_hash_tags();
+    }
+}
+
+impl Reconcile<'_> {
+    /// Passes the data losses that a user has accepted to the coordinator, and returns them. An
+    /// acceptance that matches no current loss has no effect.
+    pub(super) async fn accept_losses(
+        &self,
+        resource: &KvCluster,
+        coordinator: &Coordinator,
+    ) -> Vec<AcceptedLoss> {
+        let accepted = match resource.accepted_losses() {
+            Ok(accepted) => accepted,
+            Err(invalid) => {
+                self.publish([events::warning("NotAccepted", "Accept", &invalid.to_string())])
+                    .await;
+                Vec::new()
+            }
+        };
+        for AcceptedLoss { server, incarnation } in accepted.clone() {
+            let note = format!("the loss of the volume {incarnation} of {server} is accepted");
+            if coordinator.accept_data_loss(Server { name: server, incarnation }).is_ok() {
+                self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
+            }
+        }
+        accepted
+    }
+
+    /// Takes the steps of the plan. They are independent, so a failure does not stop the others.
+    pub(super) async fn take_steps(
+        &mut self,
+        cluster: &ValidCluster,
+        plan: &Plan<'_>,
+        healer: &mut Healer,
+        turn: Duration,
+    ) -> Taken {
+        let mut taken = Taken::default();
+        for step in &plan.steps {
+            match self.take_step(cluster, step, healer, turn).await {
+                Ok(is_taken) => taken.has_changed |= !is_taken,
+                Err(error) => taken.error = taken.error.or(Some(error)),
+            }
+        }
+        taken
+    }
+
+    /// Returns false if the step was skipped, and has to be planned again.
+    async fn take_step(
+        &mut self,
+        cluster: &ValidCluster,
+        step: &Step<'_>,
+        healer: &mut Healer,
+        turn: Duration,
+    ) -> Result<bool, Obstacle> {
+        if let Step::GiveUpClaim { server, claim, .. } = step {
+            let holder = [&*cluster.uid, server, &claim.uid];
+            if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
+                return Ok(false);
+            }
+        }
+        let is_taken = steps::take(&self.context.client, cluster, step).await?;
+        if is_taken {
+            healer.moved.extend(step.moves());
+            self.publish(events::of_step(step, cluster)).await;
+        }
+        Ok(is_taken)
+    }
+}

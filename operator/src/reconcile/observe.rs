@@ -1,0 +1,165 @@
+//! Shell. The steps that collect the observed state from Kubernetes, the hosts and the coordinator.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crd::KvCluster;
+use crd::api::ClusterName;
+use handoff::ClusterId;
+use rebalance::{Coordinator, Status};
+use ring::RingDocument;
+use shard_api::Secret;
+use shell::clock::since_boot;
+
+use super::Reconcile;
+use crate::context::{Memory, name_of};
+use crate::coordinator::RunningCoordinator;
+use crate::facts::Facts;
+use crate::hosting::Hosting;
+use crate::infrastructure::Capacity;
+use crate::obstacle::Obstacle;
+use crate::validate::{ValidCluster, validate};
+use crate::view::View;
+use crate::watches::api;
+use crate::{cluster_id, events};
+
+impl<'a> Reconcile<'a> {
+    /// Returns the resource. If it is paused or unreadable, stops the cluster's background tasks.
+    pub(super) fn active_resource(&mut self) -> Result<&'a KvCluster, Obstacle> {
+        let error = match &self.object.0 {
+            Ok(resource) if !resource.spec.paused => return Ok(resource),
+            Ok(_) => Obstacle::Paused,
+            Err(invalid) => {
+                Obstacle::Invalid(format!("it cannot be read: {invalid}; change or delete it"))
+            }
+        };
+        (self.memory.coordinator, self.memory.hosting) = (None, None);
+        self.context.metrics.copies.forget(&name_of(self.object));
+        Err(error)
+    }
+
+    /// Returns the cluster's ID, which is assigned on first use, and its objects from the caches.
+    pub(super) async fn observe_kubernetes(
+        &self,
+        resource: &KvCluster,
+    ) -> Result<(ClusterId, Facts), Obstacle> {
+        self.context.watched.synced.clone().await;
+        let id = cluster_id::settle(&self.context.client, resource).await?;
+        let ClusterName { namespace, name } = name_of(self.object);
+        let mut facts = self.context.watched.facts(&namespace, &name);
+        self.context.infrastructure.describe(&mut facts);
+        Ok((id, facts))
+    }
+
+    /// Validates the spec. While it is invalid, the coordinator still follows pods that move.
+    pub(super) fn validate(
+        &self,
+        resource: &KvCluster,
+        id: ClusterId,
+        facts: &Facts,
+    ) -> Result<ValidCluster, Obstacle> {
+        validate(resource, id, &self.context.config.image).map_err(|why| {
+            if let Some(coordinator) = &self.memory.coordinator {
+                coordinator.relocate(facts.addresses());
+            }
+            Obstacle::Invalid(why)
+        })
+    }
+
+    /// Reads the latest reports of the hosts, and starts watching them if necessary.
+    pub(super) async fn observe_hosts(
+        &mut self,
+        resource: &KvCluster,
+        cluster: &ValidCluster,
+        facts: &Facts,
+        token: &Secret,
+    ) -> Hosting {
+        let mut hosting = match self.memory.hosting.take() {
+            Some(hosting) if hosting.is_usable(cluster, token) => hosting,
+            _ => {
+                let news = self.context.news.clone();
+                Hosting::start(cluster, &self.stored_status(), facts, token, news).await
+            }
+        };
+        let document = self.memory.coordinator.as_ref().and_then(RunningCoordinator::document);
+        let document = document.or_else(|| resource.status.as_ref()?.ring_document().ok()?);
+        hosting.look(facts, document.as_ref());
+        hosting
+    }
+
+    /// Keeps the current replication factor if the spec omits it, and warns if the spec lowers it.
+    pub(super) async fn resolve_replication_factor(
+        &self,
+        mut cluster: ValidCluster,
+        hosting: &Hosting,
+    ) -> Result<ValidCluster, Obstacle> {
+        let before = self.stored_status();
+        let is_replicated = before.is_replicated() || hosting.planner.groups.are_replicated();
+        cluster.keep_copies(is_replicated).map_err(Obstacle::Invalid)?;
+        self.publish(events::of_copies(&cluster, &before)).await;
+        Ok(cluster)
+    }
+
+    /// Starts the coordinator unless it already runs with these settings, and gives it the current
+    /// addresses of the shards.
+    pub(super) async fn run_coordinator(
+        &mut self,
+        resource: &KvCluster,
+        cluster: &ValidCluster,
+        facts: &Facts,
+        hosting: &Hosting,
+        token: Secret,
+    ) -> Result<Coordinator, Obstacle> {
+        let client = &self.context.client;
+        let has_ring = |it: &KvCluster| it.status.as_ref().is_some_and(|it| it.ring.is_some());
+        let knows_ring =
+            |memory: &Memory| memory.coordinator.as_ref().is_some_and(RunningCoordinator::has_ring);
+        if !has_ring(resource) && knows_ring(self.memory) {
+            let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await;
+            if !has_ring(&live.map_err(Obstacle::to("read the KvCluster"))?) {
+                // Somebody has removed the ring document. A new coordinator rebuilds it from what
+                // the shards have recorded.
+                tracing::warn!(name = cluster.name, "status.ring is gone; it is made anew");
+                *self.memory = Memory { uid: cluster.uid.clone(), ..Memory::default() };
+            }
+        }
+        // Any volume may hold the latest ring document, so rebuilding it must wait for all of them.
+        let is_ready = has_ring(resource) || knows_ring(self.memory) || facts.all_volumes_answer();
+        let groups = &hosting.planner.groups;
+        let addresses = if is_ready { groups.addresses(cluster, facts) } else { BTreeMap::new() };
+        let usable = self.memory.coordinator.take().filter(|it| it.is_usable(cluster, &token));
+        let running = match usable {
+            Some(running) => {
+                running.relocate(addresses);
+                running
+            }
+            None => {
+                let news = self.context.news.clone();
+                RunningCoordinator::start(client.clone(), cluster, token, addresses, news)
+                    .await
+                    .map_err(|error| Obstacle::Failed(error.to_string()))?
+            }
+        };
+        Ok(self.memory.coordinator.insert(running).coordinator.clone())
+    }
+
+    /// Returns the nodes that have room for another storage pod, and the start of the current
+    /// [`Turn`](crate::healing::Turn), for which that measurement is valid.
+    pub(super) async fn measure_capacity(
+        &self,
+        view: &View<'_>,
+        capacity: &mut Capacity,
+    ) -> (BTreeSet<String>, Duration) {
+        let infrastructure = &self.context.infrastructure;
+        let turn = infrastructure.turn().observe(&view.cluster.uid, view.facts, since_boot());
+        (capacity.measure(&self.context.client, view, turn).await, turn)
+    }
+}
+
+/// Returns the coordinator's status and the committed ring document.
+pub(super) fn ring(coordinator: &Coordinator) -> (Arc<Status>, Option<RingDocument>) {
+    let status = coordinator.status();
+    let membership = coordinator.watch_membership().borrow().clone();
+    (status, membership.map(|it| it.document.clone()))
+}

@@ -1,0 +1,109 @@
+//! Shell. The last step of a reconcile: writes the status if it has changed, and publishes events.
+
+use std::time::Duration;
+
+use crd::KvClusterStatus;
+use crd::api::ClusterName;
+use kube::Resource as _;
+use kube::api::{Patch, PatchParams};
+use rebalance::Rebalance;
+use serde_json::{Value, json};
+
+use super::{RETRY_DELAY, Reconcile, Reconciled, now};
+use crate::api_error::has_changed;
+use crate::context::{name_of, revision_of};
+use crate::events;
+use crate::obstacle::Obstacle;
+use crate::status::{rebalance_status, without_announcements};
+use crate::watches::{Cluster, api};
+
+/// The fields of the status but the ring document, which is written by compare-and-swap alone. The
+/// first four are known whatever is in the way.
+const FIELDS: [&str; 14] = [
+    "observedGeneration",
+    "phase",
+    "conditions",
+    "volumeReplacements",
+    "clusterId",
+    "replicas",
+    "readyReplicas",
+    "ready",
+    "copies",
+    "volumeSize",
+    "selector",
+    "rebalance",
+    "servers",
+    "attemptedMoves",
+];
+
+impl Reconcile<'_> {
+    /// Reports the result of the other steps, and returns when to reconcile again.
+    pub(super) async fn report_status(
+        &mut self,
+        result: Result<Reconciled, Obstacle>,
+    ) -> Result<Option<Duration>, Obstacle> {
+        let (before, generation) = (self.stored_status(), self.object.meta().generation);
+        let fields = if result.is_ok() { &FIELDS[..] } else { &FIELDS[..4] };
+        let Reconciled { status, last_rebalance, requeue, error } =
+            result.unwrap_or_else(|error| Reconciled {
+                status: without_announcements(before.clone()),
+                last_rebalance: None,
+                requeue: None,
+                error: Some(error),
+            });
+        let next = match &error {
+            Some(error) => error.in_status(&status, &before, generation, &now()),
+            None => status,
+        };
+        let is_stored = next == before || self.write_status(&next, fields).await?;
+        if is_stored {
+            self.publish_changes(&before, &next, last_rebalance).await;
+            let is_timeout = matches!(error, Some(Obstacle::TimedOut(_)));
+            if next.observed_generation == generation && !is_timeout {
+                let (name, revision) = (name_of(self.object), revision_of(self.object));
+                self.context.metrics.backlog().reconciled(name, revision);
+            }
+        }
+        match error {
+            None | Some(Obstacle::Paused | Obstacle::Invalid(_)) if is_stored => Ok(requeue),
+            None | Some(Obstacle::Paused | Obstacle::Invalid(_)) => Ok(Some(RETRY_DELAY)),
+            Some(error) => Err(error),
+        }
+    }
+
+    /// Writes these fields of the status. Returns false if the resource has been deleted or
+    /// recreated, or if the API server gave up after too many conflicting writes.
+    pub(super) async fn write_status(
+        &mut self,
+        status: &KvClusterStatus,
+        fields: &[&str],
+    ) -> Result<bool, Obstacle> {
+        // An absent field becomes null, which removes it in a merge patch.
+        let mut all = json!(status);
+        let fields: Value = fields.iter().map(|field| (*field, all[*field].take())).collect();
+        let patch = json!({ "metadata": { "uid": self.object.meta().uid }, "status": fields });
+        let ClusterName { namespace, name } = name_of(self.object);
+        let clusters = api::<Cluster>(&self.context.client, Some(&namespace));
+        match clusters.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
+            Ok(_) => self.memory.told = Some(status.clone()),
+            Err(error) if has_changed(&error) => return Ok(false),
+            Err(error) => return Err(Obstacle::to("tell the status")(error)),
+        }
+        Ok(true)
+    }
+
+    async fn publish_changes(
+        &mut self,
+        before: &KvClusterStatus,
+        next: &KvClusterStatus,
+        last_rebalance: Option<Rebalance>,
+    ) {
+        let n_changes = events::leader_changes(before, next).count();
+        self.context.metrics.copies.count_leader_changes(&name_of(self.object), n_changes);
+        let end = last_rebalance.as_ref().map(|it| (it.epoch, it.duration_ms));
+        let ended = last_rebalance.filter(|_| end != self.memory.told_end);
+        let ended = ended.as_ref().map(rebalance_status);
+        self.publish(events::between(before, next, ended.as_ref())).await;
+        self.memory.told_end = end.or(self.memory.told_end);
+    }
+}
