@@ -22,7 +22,7 @@ use crate::infrastructure::Infrastructure;
 use crate::metrics::{Metrics, OutcomeLabels};
 use crate::obstacle::Obstacle;
 use crate::reconcile::reconcile;
-use crate::watches::{Cluster, Synced, Watched, api, synced};
+use crate::watches::{Cluster, Watched, api};
 
 /// Clusters that may wait to be looked at because their coordinator has news.
 const MAX_NEWS: usize = 1_024;
@@ -42,20 +42,16 @@ pub(crate) async fn run(
     metrics: &Arc<Metrics>,
     drain: &DrainToken,
 ) {
-    let (infrastructure, reflectors) = tokio::select! {
-        prepared = Infrastructure::new(client) => prepared,
-        () = drain.signaled() => return,
-    };
-    let shared = (infrastructure, synced(reflectors.synced));
+    let (infrastructure, maintain) = Infrastructure::new(client);
     let namespaces = config.namespaces.iter().map(|namespace| Some(&**namespace));
     let all = config.namespaces.is_empty().then_some(None);
     let (clusters, controllers): (Vec<_>, Vec<_>) = namespaces
         .chain(all)
-        .map(|scope| controller(client, config, metrics, drain, scope, shared.clone()))
+        .map(|scope| controller(client, config, metrics, drain, scope, infrastructure.clone()))
         .unzip();
     tokio::select! {
         _ = future::join_all(controllers) => {}
-        _ = future::join(future::join_all(reflectors.running), track(&clusters, metrics)) => {}
+        _ = future::join(maintain, track(&clusters, metrics)) => {}
     }
 }
 
@@ -76,9 +72,9 @@ fn controller(
     metrics: &Arc<Metrics>,
     drain: &DrainToken,
     namespace: Option<&str>,
-    (infrastructure, synced): (Infrastructure, Synced),
+    infrastructure: Infrastructure,
 ) -> (Store<Cluster>, impl Future<Output = ()> + use<>) {
-    let (watched, triggers) = Watched::new(client, namespace, synced);
+    let (watched, triggers) = Watched::new(client, namespace);
     let (news, mut told) = mpsc::channel(MAX_NEWS);
     let reporter =
         Reporter { controller: FIELD_MANAGER.to_owned(), instance: Some(config.identity.clone()) };

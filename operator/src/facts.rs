@@ -49,6 +49,9 @@ pub(crate) struct Facts {
     pub(crate) machines: BTreeMap<String, MachineFacts>,
     /// The PersistentVolumes by the name of the server, where the operator may see them.
     pub(crate) volumes: BTreeMap<String, VolumeFacts>,
+    /// Whether `machines` and `volumes` may be outdated or incomplete because a watch is failing.
+    /// They are then no reason to move a pod or to delete a PVC.
+    pub(crate) is_infrastructure_stale: bool,
     /// The nodes that were found to have room for another server pod.
     pub(crate) nodes_with_room: BTreeSet<String>,
     /// What the pods say themselves.
@@ -269,7 +272,10 @@ impl Facts {
         let is_any_silent =
             self.with_volume().any(|it| self.is_silent(it) && self.pods.contains_key(it));
         !self.copies.groups.is_empty()
-            && (is_any_silent || !self.copies.are_settled() || !self.crowded().is_empty())
+            && (is_any_silent
+                || self.is_infrastructure_stale
+                || !self.copies.are_settled()
+                || !self.crowded().is_empty())
     }
 
     /// Whether a server pod does not answer the operator, or does not exist.

@@ -204,7 +204,9 @@ impl Healer {
             self.moved.iter().filter(has_arrived).map(|(pod, _)| pod.clone()).collect();
         self.moved.retain(|(pod, place)| {
             let is_zone = || facts.machines.values().any(|it| it.labels.get(ZONE) == Some(place));
-            !is_apart && !arrived.contains(pod) && (facts.machines.contains_key(place) || is_zone())
+            let may_exist =
+                facts.lacks_infrastructure() || facts.machines.contains_key(place) || is_zone();
+            !is_apart && !arrived.contains(pod) && may_exist
         });
     }
 }

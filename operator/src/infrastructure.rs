@@ -2,25 +2,23 @@
 //! evidence for replacing a volume. An operator that may not read them works without them, and then
 //! deletes no claim because of a dead node.
 
+mod cache;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Debug;
-use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
-use futures_util::{FutureExt as _, StreamExt as _, future};
-use k8s_openapi::api::core::v1::{Node, PersistentVolume, Pod, VolumeNodeAffinity};
+use futures_util::FutureExt as _;
+use futures_util::future::{join_all, join3};
+use k8s_openapi::api::core::v1::{NodeSelector, PersistentVolume, Pod};
 use k8s_openapi::api::storage::v1::VolumeAttachment;
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use kube::Client;
 use kube::api::{Api, ListParams};
-use kube::runtime::reflector::{self, ObjectRef, Store};
-use kube::runtime::{WatchStreamExt as _, watcher};
-use kube::{Client, Error, Resource, ResourceExt as _};
-use serde::Deserialize;
-use serde::de::DeserializeOwned;
 use shell::clock::since_boot;
+use tokio::sync::watch;
 
+use self::cache::{Cache, State};
+use crate::api_error::is_forbidden;
 use crate::facts::{Facts, MachineFacts, VolumeFacts};
 use crate::healing::Turn;
 use crate::scheduling::has_room;
@@ -31,53 +29,33 @@ const MAX_MEASURED: usize = 16;
 /// How long it is remembered whether a node has room.
 const MEASURE_EVERY: Duration = Duration::from_secs(15);
 
-/// The part of a PersistentVolume that is kept in memory; a large Kubernetes has many thousands.
-#[derive(Clone, Debug, Deserialize, Resource)]
-#[resource(inherit = PersistentVolume)]
-struct Volume {
-    metadata: ObjectMeta,
-    #[serde(default)]
-    spec: VolumeSpec,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct VolumeSpec {
-    node_affinity: Option<VolumeNodeAffinity>,
-}
-
-/// Caches of the cluster-scoped objects. That of a kind which may not be read stays empty.
+/// Caches of the cluster-scoped objects, which all reconciles share.
 #[derive(Clone)]
 pub(crate) struct Infrastructure {
-    nodes: Store<Node>,
-    volumes: Store<Volume>,
-    attachments: Store<VolumeAttachment>,
+    nodes: watch::Receiver<Cache<MachineFacts>>,
+    /// The node affinity of each PersistentVolume.
+    volumes: watch::Receiver<Cache<Option<NodeSelector>>>,
+    attachments: watch::Receiver<Cache<FailedAttachment>>,
     turn: Arc<Mutex<Turn>>,
 }
 
-/// The watches behind these caches.
-#[derive(Default)]
-pub(crate) struct Reflectors {
-    /// They fill the caches while they are polled, and never end.
-    pub(crate) running: Vec<BoxFuture<'static, ()>>,
-    /// Each ends when its cache has been filled.
-    pub(crate) synced: Vec<BoxFuture<'static, ()>>,
+/// A VolumeAttachment whose driver reports an error.
+#[derive(Clone)]
+struct FailedAttachment {
+    volume: String,
+    node: String,
+    error: String,
 }
 
 impl Infrastructure {
-    /// Prepares a watch of each kind that the operator may list.
-    pub(crate) async fn new(client: &Client) -> (Self, Reflectors) {
-        let mut reflectors = Reflectors::default();
-        let without_images = |node: &mut Node| {
-            node.status.iter_mut().for_each(|status| status.images = None);
-        };
-        let infrastructure = Self {
-            nodes: reflectors.watch(client, without_images).await,
-            volumes: reflectors.watch(client, |_| ()).await,
-            attachments: reflectors.watch(client, |_| ()).await,
-            turn: Arc::default(),
-        };
-        (infrastructure, reflectors)
+    /// Returns the caches, and the future that maintains them.
+    pub(crate) fn new(client: &Client) -> (Self, impl Future<Output = ()> + use<>) {
+        let (nodes, of_nodes) =
+            cache::new(Api::all(client.clone()), |node| Some(MachineFacts::of(node)));
+        let (volumes, of_volumes) = cache::new(Api::all(client.clone()), |it| Some(affinity(it)));
+        let (attachments, of_attachments) = cache::new(Api::all(client.clone()), failure);
+        let infrastructure = Self { nodes, volumes, attachments, turn: Arc::default() };
+        (infrastructure, join3(of_nodes, of_volumes, of_attachments).map(drop))
     }
 
     /// Which cluster may use the free nodes next.
@@ -85,75 +63,50 @@ impl Infrastructure {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds the nodes, and the volumes of the claims, to the facts of a cluster.
-    pub(crate) fn describe(&self, facts: &mut Facts) {
-        let nodes = self.nodes.state();
-        facts.machines = nodes.iter().map(|it| (it.name_any(), MachineFacts::of(it))).collect();
-        let failed = self.attachments.state_filter(|it| attach_error(it).is_some());
-        let volumes = facts.claims.iter().filter_map(|(server, claim)| {
-            let volume = self.volumes.get(&ObjectRef::new(claim.volume.as_ref()?))?;
+    /// Waits until the first list of each kind has either succeeded or failed.
+    pub(crate) async fn loaded(&self) {
+        async fn loaded<T>(mut cache: watch::Receiver<Cache<T>>) {
+            drop(cache.wait_for(|it| it.state != State::Loading).await);
+        }
+        loaded(self.nodes.clone()).await;
+        loaded(self.volumes.clone()).await;
+        loaded(self.attachments.clone()).await;
+    }
+
+    /// Returns the facts of a cluster extended by the nodes and by the volumes of its PVCs.
+    pub(crate) fn describe(&self, facts: Facts) -> Facts {
+        let (nodes, volumes) = (self.nodes.borrow(), self.volumes.borrow());
+        let attachments = self.attachments.borrow();
+        let of_claims = facts.claims.iter().filter_map(|(server, claim)| {
+            let name = claim.volume.as_ref()?;
             let node = facts.pods.get(server).and_then(|pod| pod.machine.as_ref());
-            let attachment = failed.iter().find(|it| {
-                it.spec.source.persistent_volume_name == claim.volume
-                    && Some(&it.spec.node_name) == node
-            });
-            let affinity = volume.spec.node_affinity.clone().and_then(|it| it.required);
-            let attach_error = attachment.and_then(|it| attach_error(it));
+            let mut failed = attachments.objects.values();
+            let failed = failed.find(|it| it.volume == *name && Some(&it.node) == node);
+            let affinity = volumes.objects.get(name)?.clone();
+            let attach_error = failed.map(|it| it.error.clone());
             Some((server.clone(), VolumeFacts { affinity, attach_error }))
         });
-        facts.volumes = volumes.collect();
-    }
-}
-
-fn attach_error(attachment: &VolumeAttachment) -> Option<String> {
-    let status = attachment.status.as_ref().filter(|status| !status.attached)?;
-    Some(status.attach_error.as_ref()?.message.clone().unwrap_or_default())
-}
-
-impl Reflectors {
-    async fn watch<K>(&mut self, client: &Client, trim: fn(&mut K)) -> Store<K>
-    where
-        K: Resource<DynamicType = ()> + Clone + Debug + DeserializeOwned + Send + Sync + 'static,
-    {
-        let (api, (store, writer)) = (Api::<K>::all(client.clone()), reflector::store());
-        loop {
-            match api.list_metadata(&ListParams::default().limit(1)).await {
-                Ok(_) => break,
-                Err(error) if is_forbidden(&error) => {
-                    tracing::warn!(
-                        "the operator may not list {}, so it cannot replace every lost volume or \
-                         separate replicas; see rbac.readNodes in the chart",
-                        K::plural(&())
-                    );
-                    return store;
-                }
-                Err(error) => tracing::warn!(%error, "cannot list {}", K::plural(&())),
-            }
-            tokio::time::sleep(Duration::from_secs(1)).await;
+        let states = [nodes.state, volumes.state, attachments.state];
+        Facts {
+            machines: (*nodes.objects).clone(),
+            volumes: of_claims.collect(),
+            is_infrastructure_stale: states.contains(&State::Stale),
+            ..facts
         }
-        let events = watcher(api, watcher::Config::default())
-            .default_backoff()
-            .modify(move |object| {
-                let ObjectMeta { name, labels, .. } = take(object.meta_mut());
-                *object.meta_mut() = ObjectMeta { name, labels, ..ObjectMeta::default() };
-                trim(object);
-            })
-            .reflect(writer);
-        let running = events.for_each(|event| {
-            if let Err(error) = event {
-                tracing::warn!(%error, "a watch was interrupted; it is taken up again");
-            }
-            future::ready(())
-        });
-        self.running.push(running.boxed());
-        let synced = store.clone();
-        self.synced.push(async move { synced.wait_until_ready().map(drop).await }.boxed());
-        store
     }
 }
 
-fn is_forbidden(error: &Error) -> bool {
-    matches!(error, Error::Api(status) if status.code == 403)
+fn affinity(volume: &PersistentVolume) -> Option<NodeSelector> {
+    volume.spec.as_ref()?.node_affinity.as_ref()?.required.clone()
+}
+
+fn failure(attachment: &VolumeAttachment) -> Option<FailedAttachment> {
+    let status = attachment.status.as_ref().filter(|status| !status.attached)?;
+    Some(FailedAttachment {
+        error: status.attach_error.as_ref()?.message.clone().unwrap_or_default(),
+        volume: attachment.spec.source.persistent_volume_name.clone()?,
+        node: attachment.spec.node_name.clone(),
+    })
 }
 
 /// Which nodes have room for another server pod of one cluster. Watching every pod of Kubernetes
@@ -194,5 +147,23 @@ impl Capacity {
         });
         self.0.extend(join_all(measurements).await.into_iter().flatten());
         self.0.iter().filter(|(_, (_, has_room))| *has_room).map(|(name, _)| name.clone()).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::tests::{client, refused};
+
+    #[tokio::test]
+    async fn a_list_that_fails_does_not_block_reconciles() {
+        for (code, is_stale) in [(500, true), (404, true), (403, false)] {
+            let (infrastructure, maintain) =
+                Infrastructure::new(&client(move |_, _, _| refused(code)));
+            tokio::spawn(maintain);
+            infrastructure.loaded().await;
+            let expected = Facts { is_infrastructure_stale: is_stale, ..Facts::default() };
+            assert_eq!(infrastructure.describe(Facts::default()), expected, "{code}");
+        }
     }
 }

@@ -32,15 +32,6 @@ pub(crate) type Cluster = DeserializeGuard<KvCluster>;
 /// Clusters that are to be looked at.
 pub(crate) type Triggers = SelectAll<BoxStream<'static, ObjectRef<Cluster>>>;
 
-/// Ends when caches have been filled. [`Store::wait_until_ready`] wakes only the last task that
-/// polled it, so each store has one waiter, which all reconciles share.
-pub(crate) type Synced = Shared<BoxFuture<'static, ()>>;
-
-/// Ends when all of these have.
-pub(crate) fn synced(waiters: Vec<BoxFuture<'static, ()>>) -> Synced {
-    future::join_all(waiters).map(drop).boxed().shared()
-}
-
 /// Everything of all clusters in one scope.
 pub(crate) struct Watched {
     stateful_sets: Store<StatefulSet>,
@@ -49,7 +40,9 @@ pub(crate) struct Watched {
     claims: Store<PersistentVolumeClaim>,
     pub(crate) secrets: Store<Secret>,
     kinds: Kinds,
-    pub(crate) synced: Synced,
+    /// Completes when all stores are filled. [`Store::wait_until_ready`] wakes only the last task
+    /// that polled it, so each store has one waiter, which all reconciles share.
+    pub(crate) synced: Shared<BoxFuture<'static, ()>>,
 }
 
 /// What is watched, by the name of its kind.
@@ -68,13 +61,9 @@ impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> Kind for Sto
 
 impl Watched {
     /// Begins to watch one namespace or all; the streams have to be polled for the stores to be
-    /// filled. Its caches count as filled only once `others` are, too.
-    pub(crate) fn new(
-        client: &Client,
-        namespace: Option<&str>,
-        others: Synced,
-    ) -> (Self, Triggers) {
-        let (triggers, kinds, waiters) = (Triggers::new(), Kinds::new(), vec![others.boxed()]);
+    /// filled.
+    pub(crate) fn new(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
+        let (triggers, kinds, waiters) = (Triggers::new(), Kinds::new(), Vec::new());
         let mut watches = Watches { client, namespace, triggers, kinds, waiters };
         watches.watch::<Service>();
         watches.watch::<ServiceAccount>();
@@ -89,7 +78,7 @@ impl Watched {
             claims: watches.watch(),
             secrets: watches.watch(),
             kinds: watches.kinds,
-            synced: synced(watches.waiters),
+            synced: future::join_all(watches.waiters).map(drop).boxed().shared(),
         };
         (watched, watches.triggers)
     }
@@ -218,7 +207,7 @@ mod tests {
     async fn every_reconcile_that_waits_for_the_caches_is_woken() {
         let empty = json!({ "metadata": { "resourceVersion": "1" }, "items": [] });
         let client = crate::tests::client(move |_, _, _| (200, empty.clone()));
-        let (watched, triggers) = Watched::new(&client, None, synced(Vec::new()));
+        let (watched, triggers) = Watched::new(&client, None);
         let waiting: Vec<_> = (0..10).map(|_| tokio::spawn(watched.synced.clone())).collect();
         tokio::task::yield_now().await;
         assert!(!waiting.iter().any(tokio::task::JoinHandle::is_finished));

@@ -55,6 +55,11 @@ impl MachineFacts {
 }
 
 impl Facts {
+    /// Whether the operator has no current view of the nodes and volumes.
+    pub(crate) fn lacks_infrastructure(&self) -> bool {
+        self.is_infrastructure_stale || self.machines.is_empty()
+    }
+
     /// That of a server pod.
     pub(crate) fn machine(&self, pod: &str) -> Option<&MachineFacts> {
         self.machines.get(self.pods.get(pod)?.machine.as_ref()?)

@@ -19,12 +19,14 @@ impl<'a> View<'a> {
         if facts.claims.get(server)?.is_lost {
             return Some(Cause::VolumeLost);
         }
+        if facts.lacks_infrastructure() {
+            return None;
+        }
         // Kubernetes does not release a volume from a pod on such a node.
         if let Some(node) = facts.unreachable_machine(server) {
             return Some(Cause::NodeUnreachable(node.clone()));
         }
-        // Without any node, the operator may not see them.
-        let volume = facts.volumes.get(server).filter(|_| !facts.machines.is_empty())?;
+        let volume = facts.volumes.get(server)?;
         let mut nodes: Nodes<'_> = facts.machines.iter().collect();
         nodes.retain(|(name, node)| selects(volume.affinity.as_ref(), name, node));
         match nodes.first() {
@@ -62,7 +64,9 @@ impl<'a> View<'a> {
     /// The nodes that can take a pod, and have no other replica of any shard that it hosts.
     pub(super) fn destinations(&self, server: &str) -> Nodes<'a> {
         let mut nodes = self.nodes_apart(server);
-        nodes.retain(|(name, _)| self.facts.nodes_with_room.contains(*name));
+        nodes.retain(|(name, _)| {
+            !self.facts.is_infrastructure_stale && self.facts.nodes_with_room.contains(*name)
+        });
         nodes
     }
 

@@ -166,14 +166,42 @@ fn the_timer_starts_again_after_a_gap_and_for_another_claim() {
     assert_eq!(bench.run(1), "at 93");
 }
 
-#[test]
-fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
+/// `demo-1` is healthy, but its volume binds it to the node of `demo-0`.
+fn crowded() -> Bench {
     let mut bench = silent();
     bench.case.copies_on("demo-1", Standing::Complete);
     bench.case.facts.copies.answering.insert(server(1), 3);
     bench.case.facts.machines.remove("m1");
     bench.case.pod("demo-1").machine = Some("m0".to_owned());
     bench.case.facts.volumes.insert(server(1), volume_on(HOSTNAME, "m0"));
+    bench
+}
+
+#[test]
+fn stale_infrastructure_is_no_evidence_and_restarts_the_timer() {
+    for mut bench in [dead(), crowded()] {
+        assert_eq!(bench.run(AFTER), "at 61");
+        bench.case.facts.is_infrastructure_stale = true;
+        assert_eq!(bench.run(1), "nothing");
+        let degraded = bench.status().condition(crd::ConditionType::Degraded).unwrap().clone();
+        assert!(degraded.message.contains("cannot read Nodes"), "{degraded:?}");
+        bench.case.facts.is_infrastructure_stale = false;
+        assert_eq!(bench.run(1), "at 122");
+    }
+}
+
+#[test]
+fn attempted_moves_are_kept_while_nodes_cannot_be_read() {
+    let mut bench = crowded();
+    bench.healer.moved.insert((server(1), "spare".to_owned()));
+    bench.case.facts.machines = Default::default();
+    bench.run(1);
+    assert_eq!(bench.healer.moved.len(), 1);
+}
+
+#[test]
+fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
+    let mut bench = crowded();
     assert_eq!(bench.run(AFTER + 1), "delete SharedMachine");
     let moves = bench.case.view(|view| view.plan().steps[0].moves());
     bench.case.facts.copies.moved.extend(moves);

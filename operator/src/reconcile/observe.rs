@@ -45,11 +45,11 @@ impl<'a> Reconcile<'a> {
         resource: &KvCluster,
     ) -> Result<(ClusterId, Facts), Obstacle> {
         self.context.watched.synced.clone().await;
+        self.context.infrastructure.loaded().await;
         let id = cluster_id::settle(&self.context.client, resource).await?;
         let ClusterName { namespace, name } = name_of(self.object);
-        let mut facts = self.context.watched.facts(&namespace, &name);
-        self.context.infrastructure.describe(&mut facts);
-        Ok((id, facts))
+        let facts = self.context.watched.facts(&namespace, &name);
+        Ok((id, self.context.infrastructure.describe(facts)))
     }
 
     /// Validates the spec. While it is invalid, the coordinator still follows pods that move.

@@ -12,8 +12,8 @@ use crate::view::View;
 
 /// Progress is told in such steps, since each one writes a status.
 const PERCENT_STEP: u8 = 5;
-const BLIND: &str =
-    "the operator may not read Nodes, so it neither moves pods nor replaces volumes by itself";
+const BLIND: &str = "the operator cannot read Nodes, PersistentVolumes or VolumeAttachments, so it \
+                     neither moves pods nor replaces volumes by itself";
 
 impl View<'_> {
     /// Of the complete copies that the servers of the ring have.
@@ -62,7 +62,7 @@ impl View<'_> {
         });
         let missing = self.lacks(unwell.map(|(server, _)| server.as_str()))?;
         let is_any_silent = self.facts.pods.keys().any(|pod| self.facts.is_silent(pod));
-        Some(match is_any_silent && self.facts.machines.is_empty() {
+        Some(match is_any_silent && self.facts.lacks_infrastructure() {
             true => format!("{missing}; {BLIND}"),
             false => missing,
         })
@@ -91,7 +91,7 @@ impl View<'_> {
             pods.map(|(pod, _)| (*pod).to_owned()).reduce(|all, pod| format!("{all}, {pod}"))
         };
         if let Some(pods) = sharing(true) {
-            let remedy = match self.facts.machines.is_empty() {
+            let remedy = match self.facts.lacks_infrastructure() {
                 true => BLIND,
                 false => "when a free node can take one of the pods, the operator moves it there",
             };
