@@ -39,6 +39,15 @@ pub(crate) struct Healer {
     /// Each pod that was replaced to move it, with the nodes or zones that were free then. If the
     /// scheduler chose none of them, trying again would not help.
     pub(crate) moved: BTreeSet<(String, String)>,
+    attempt: Option<Attempt>,
+}
+
+/// A move by deleting a PVC, whose deletion has not been observed yet. It is stored like the moves
+/// that have happened, but does not prevent a retry for the same PVC.
+#[derive(Debug)]
+struct Attempt {
+    claim_uid: String,
+    moves: Vec<(String, String)>,
 }
 
 /// Whether every shard of the ring has a leader that serves.
@@ -75,6 +84,18 @@ impl Healer {
         Self { moved, ..Self::default() }
     }
 
+    /// Records the moves for which this PVC is about to be deleted.
+    pub(crate) fn attempt(&mut self, claim: &ClaimFacts, moves: Vec<(String, String)>) {
+        self.attempt = Some(Attempt { claim_uid: claim.uid.clone(), moves });
+    }
+
+    /// The value of `status.attemptedMoves`.
+    pub(crate) fn attempted_moves(&self) -> Vec<String> {
+        let pending = self.attempt.iter().flat_map(|it| &it.moves);
+        let moves: BTreeSet<_> = self.moved.iter().chain(pending).collect();
+        moves.into_iter().map(|(pod, place)| format!("{pod}/{place}")).collect()
+    }
+
     /// Advances the timers, and decides about each volume that has a cause to be replaced.
     /// `announced` is what the stored status says; `now` is monotonic and `wall` the time of day.
     pub(crate) fn observe(
@@ -96,6 +117,7 @@ impl Healer {
             (false, true) => self.lag_hidden_until.or(Some(now + MAX_BRIEF_LAG)),
             (false, false) => Some(now),
         };
+        self.settle_attempt(view);
         self.forget_moves(view);
         let claims = view.facts.claims.iter().filter(|(server, claim)| {
             view.is_wanted(server) && claim.is_bound && !claim.is_terminating
@@ -191,6 +213,17 @@ impl Healer {
         let running = self.countdowns.get(server).filter(|it| it.subject == subject).cloned();
         let announced = Time(wall.0.checked_add(length).unwrap_or(wall.0));
         running.unwrap_or(Countdown { subject, started: self.now, announced })
+    }
+
+    /// Counts the attempt as a move once its PVC is deleted, and drops it if it was called off.
+    fn settle_attempt(&mut self, view: &View<'_>) {
+        let Some(attempt) = self.attempt.take() else { return };
+        let mut claims = view.facts.claims.values();
+        if !claims.any(|it| it.uid == attempt.claim_uid && !it.is_terminating) {
+            self.moved.extend(attempt.moves);
+        } else if self.separating().is_some() {
+            self.attempt = Some(attempt);
+        }
     }
 
     /// Forgets the moves that have succeeded, and those to places that no longer exist.

@@ -88,7 +88,9 @@ impl Planner {
         }
         let growing = plan.steps.iter().filter(|step| matches!(step, Step::GrowClaim { .. }));
         let (outdated_pods, growing_volumes) = (plan.outdated_pods, growing.count());
-        view.status(Pending { outdated_pods, growing_volumes, is_workload_stale }, &stored, wall)
+        let pending = Pending { outdated_pods, growing_volumes, is_workload_stale };
+        let attempted_moves = self.healer.attempted_moves();
+        KvClusterStatus { attempted_moves, ..view.status(pending, &stored, wall) }
     }
 
     /// Whether a decision may change without any event that would trigger a reconcile.

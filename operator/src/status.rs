@@ -30,8 +30,8 @@ pub(crate) struct Pending {
 }
 
 impl View<'_> {
-    /// The status as it should be told; the ring document is not part of it. Conditions that hold
-    /// as before keep their times.
+    /// The status as it should be told; the ring document and the attempted moves are not part of
+    /// it. Conditions that hold as before keep their times.
     pub(crate) fn status(
         &self,
         pending: Pending,
@@ -59,7 +59,6 @@ impl View<'_> {
             (ConditionType::Rebalancing, self.rebalancing()),
         ];
         let spread = spread.map(|verdict| (ConditionType::Spread, verdict));
-        let moves = self.facts.copies.moved.iter();
         let status = KvClusterStatus {
             observed_generation: generation,
             cluster_id: Some(self.cluster.id.to_string()),
@@ -73,7 +72,7 @@ impl View<'_> {
             ring: None,
             rebalance: self.ring.rebalance.as_ref().map(rebalance_status),
             servers: self.ring.servers.iter().map(|one| self.server_state(one)).collect(),
-            attempted_moves: moves.map(|(pod, place)| format!("{pod}/{place}")).collect(),
+            attempted_moves: Vec::new(),
             volume_replacements: self.volume_replacements(),
             conditions: conditions
                 .into_iter()

@@ -204,11 +204,31 @@ fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
     let mut bench = crowded();
     assert_eq!(bench.run(AFTER + 1), "delete SharedMachine");
     let moves = bench.case.view(|view| view.plan().steps[0].moves());
-    bench.case.facts.copies.moved.extend(moves);
-    bench.healer = Healer::new(&bench.status());
+    bench.healer.attempt(bench.case.claim("demo-1"), moves);
+    let attempted_moves = bench.healer.attempted_moves();
+    bench.healer = Healer::new(&KvClusterStatus { attempted_moves, ..bench.status() });
     bench.case.facts.copies.moved.clone_from(&bench.healer.moved);
     bench.run(1);
     assert_eq!(bench.case.facts.copies.volumes, BTreeMap::new());
+}
+
+#[test]
+fn a_deletion_with_an_unknown_result_is_retried_until_it_is_observed_or_called_off() {
+    for is_deleted in [true, false] {
+        let mut bench = crowded();
+        bench.case.claim("demo-1").uid = "old".to_owned();
+        bench.run(AFTER + 1);
+        bench.healer.attempt(bench.case.claim("demo-1"), vec![(server(1), "spare".to_owned())]);
+        assert_eq!(bench.run(1), "delete SharedMachine");
+        assert_eq!(bench.healer.attempted_moves(), ["demo-1/spare"]);
+        assert_eq!(bench.healer.moved.len(), 0);
+
+        bench.case.claim("demo-1").is_terminating = is_deleted;
+        bench.case.machine("spare").is_cordoned = true;
+        bench.run(2);
+        assert_eq!(bench.healer.moved.len(), usize::from(is_deleted));
+        assert_eq!(bench.healer.attempted_moves().len(), usize::from(is_deleted));
+    }
 }
 
 #[test]

@@ -85,10 +85,17 @@ impl Reconcile<'_> {
         healer: &mut Healer,
         turn: Duration,
     ) -> Result<bool, Obstacle> {
-        if let Step::GiveUpClaim { server, claim, .. } = step {
+        if let Step::GiveUpClaim { server, claim, cause } = step {
             let holder = [&*cluster.uid, server, &claim.uid];
             if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
                 return Ok(false);
+            }
+            // A successor that did not know about this move would delete another healthy volume.
+            if cause.is_separation() {
+                healer.attempt(claim, step.moves());
+                if !self.store_moves(healer.attempted_moves()).await? {
+                    return Ok(false);
+                }
             }
         }
         let is_taken = steps::take(&self.context.client, cluster, step).await?;
@@ -97,5 +104,76 @@ impl Reconcile<'_> {
             self.publish(events::of_step(step, cluster)).await;
         }
         Ok(is_taken)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use kube::runtime::events::Recorder;
+    use serde_json::json;
+
+    use super::*;
+    use crate::config::Config;
+    use crate::context::{Context, Memory};
+    use crate::facts::Cause;
+    use crate::infrastructure::Infrastructure;
+    use crate::metrics::Metrics;
+    use crate::tests::{client, refused, with_copies};
+    use crate::watches::Watched;
+
+    fn context(client: kube::Client) -> Context {
+        let (image, namespaces, identity, own_namespace) = Default::default();
+        let http_address = ([127, 0, 0, 1], 0).into();
+        Context {
+            config: Config { image, namespaces, http_address, identity, own_namespace },
+            watched: Watched::new(&client, None).0,
+            infrastructure: Infrastructure::new(&client).0,
+            metrics: Metrics::new(),
+            recorder: Recorder::new(client.clone(), "test".into()),
+            news: tokio::sync::mpsc::channel(1).0,
+            memories: Mutex::default(),
+            client,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_healthy_volume_is_deleted_only_after_the_move_is_stored() {
+        let case = with_copies(3);
+        let ValidCluster { name, namespace, uid, generation, .. } = &case.cluster;
+        let resource = json!({
+            "apiVersion": "ringkv.dev/v1alpha1", "kind": "KvCluster", "spec": { "replicas": 3 },
+            "metadata": {
+                "name": name, "namespace": namespace, "uid": uid, "generation": generation,
+            },
+        });
+        let object = serde_json::from_value(resource.clone()).unwrap();
+        let cause = Cause::SharedMachine(vec!["spare".to_owned()]);
+        let claim = &case.facts.claims["demo-1"];
+        let step = Step::GiveUpClaim { server: "demo-1", claim, cause: &cause };
+        let store = r#"PATCH {"attemptedMoves":["demo-1/spare"]}"#;
+        for (code, expected) in [(200, &[store, "DELETE"][..]), (409, &[store]), (500, &[store])] {
+            let writes = Arc::new(Mutex::new(Vec::new()));
+            let (log, resource) = (Arc::clone(&writes), resource.clone());
+            let context = context(client(move |method, _, sent| match method {
+                "GET" => (200, resource.clone()),
+                "PATCH" => {
+                    log.lock().unwrap().push(format!("PATCH {}", sent["status"]));
+                    if code == 200 { (200, resource.clone()) } else { refused(code) }
+                }
+                _ => {
+                    log.lock().unwrap().push(method.to_owned());
+                    refused(500)
+                }
+            }));
+            let (mut memory, mut healer) = (Memory::default(), Healer::default());
+            let mut reconcile =
+                Reconcile { context: &context, object: &object, memory: &mut memory };
+            let taken =
+                reconcile.take_step(&case.cluster, &step, &mut healer, Duration::ZERO).await;
+            assert_ne!(taken, Ok(true));
+            assert_eq!(*writes.lock().unwrap(), expected, "{code}");
+        }
     }
 }

@@ -71,9 +71,19 @@ impl Reconcile<'_> {
         }
     }
 
+    /// Writes `status.attemptedMoves` if it differs. Returns false as [`Self::write_status`] does.
+    pub(super) async fn store_moves(
+        &mut self,
+        attempted_moves: Vec<String>,
+    ) -> Result<bool, Obstacle> {
+        let before = self.stored_status();
+        let next = KvClusterStatus { attempted_moves, ..before.clone() };
+        Ok(next == before || self.write_status(&next, &["attemptedMoves"]).await?)
+    }
+
     /// Writes these fields of the status. Returns false if the resource has been deleted or
     /// recreated, or if the API server gave up after too many conflicting writes.
-    pub(super) async fn write_status(
+    async fn write_status(
         &mut self,
         status: &KvClusterStatus,
         fields: &[&str],
