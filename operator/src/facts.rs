@@ -5,6 +5,7 @@ mod machines;
 mod volumes;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use crd::names::{CLUSTER_ID_LABEL, Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT};
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
@@ -46,7 +47,7 @@ pub(crate) struct Facts {
     /// Those of all servers and routers, also of pods that end.
     pub(crate) images: BTreeSet<String>,
     /// The nodes of Kubernetes by name, where the operator may see them.
-    pub(crate) machines: BTreeMap<String, MachineFacts>,
+    pub(crate) machines: Arc<BTreeMap<String, MachineFacts>>,
     /// The PersistentVolumes by the name of the server, where the operator may see them.
     pub(crate) volumes: BTreeMap<String, VolumeFacts>,
     /// Whether `machines` and `volumes` may be outdated or incomplete because a watch is failing.

@@ -88,7 +88,7 @@ impl Infrastructure {
         });
         let states = [nodes.state, volumes.state, attachments.state];
         Facts {
-            machines: (*nodes.objects).clone(),
+            machines: Arc::clone(&nodes.objects),
             volumes: of_claims.collect(),
             is_infrastructure_stale: states.contains(&State::Stale),
             ..facts

@@ -1,5 +1,8 @@
 //! What the tests of several modules need.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use http::{Request, Response};
 use kube::Client;
 use kube::client::Body;
@@ -116,7 +119,7 @@ impl Case {
     /// Adds a node that is ready and has room.
     pub(crate) fn add_machine(&mut self, name: &str) -> &mut MachineFacts {
         self.facts.nodes_with_room.insert(name.to_owned());
-        let machine = self.facts.machines.entry(name.to_owned()).or_default();
+        let machine = self.machines().entry(name.to_owned()).or_default();
         machine.labels.insert(HOSTNAME.to_owned(), name.to_owned());
         machine
     }
@@ -131,8 +134,12 @@ impl Case {
         }
     }
 
+    pub(crate) fn machines(&mut self) -> &mut BTreeMap<String, MachineFacts> {
+        Arc::make_mut(&mut self.facts.machines)
+    }
+
     pub(crate) fn machine(&mut self, name: &str) -> &mut MachineFacts {
-        self.facts.machines.get_mut(name).expect("a machine")
+        self.machines().get_mut(name).expect("a machine")
     }
 
     /// The server runs, is ready, and has a volume.

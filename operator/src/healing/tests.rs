@@ -91,7 +91,7 @@ fn a_claim_goes_only_on_evidence_and_for_a_useful_replacement() {
     }
     fn without_nodes(case: &mut Case) {
         pending(case);
-        case.facts.machines.retain(|name, _| name != "m1" && name != "spare");
+        case.machines().retain(|name, _| name != "m1" && name != "spare");
     }
     let off = |case: &mut Case| case.machine("m1").health = Health::Unreachable;
     type Change<'a> = &'a dyn Fn(&mut Case);
@@ -101,7 +101,7 @@ fn a_claim_goes_only_on_evidence_and_for_a_useful_replacement() {
         (&[&pending, &|it| it.machine("m1").is_cordoned = true], "nothing"),
         (&[&|it| it.machine("m1").health = Health::NotReady], "nothing"),
         (&[&off, &|it| _ = it.facts.copies.answering.insert(server(1), 3)], "nothing"),
-        (&[&off, &|it| it.facts.machines.clear()], "nothing"),
+        (&[&off, &|it| it.machines().clear()], "nothing"),
         (&[&off, &pending], "delete NodeUnreachable"),
         (&[&off, &|it| it.machine("spare").is_cordoned = true], "keep NoDestination"),
         (&[&off, &|it| _ = it.facts.nodes_with_room.remove("spare")], "keep NoDestination"),
@@ -171,7 +171,7 @@ fn crowded() -> Bench {
     let mut bench = silent();
     bench.case.copies_on("demo-1", Standing::Complete);
     bench.case.facts.copies.answering.insert(server(1), 3);
-    bench.case.facts.machines.remove("m1");
+    bench.case.machines().remove("m1");
     bench.case.pod("demo-1").machine = Some("m0".to_owned());
     bench.case.facts.volumes.insert(server(1), volume_on(HOSTNAME, "m0"));
     bench
@@ -194,7 +194,7 @@ fn stale_infrastructure_is_no_evidence_and_restarts_the_timer() {
 fn attempted_moves_are_kept_while_nodes_cannot_be_read() {
     let mut bench = crowded();
     bench.healer.moved.insert((server(1), "spare".to_owned()));
-    bench.case.facts.machines = Default::default();
+    bench.case.machines().clear();
     bench.run(1);
     assert_eq!(bench.healer.moved.len(), 1);
 }
@@ -234,7 +234,7 @@ fn a_deletion_with_an_unknown_result_is_retried_until_it_is_observed_or_called_o
 #[test]
 fn nodes_are_not_measured_for_a_zone_that_cannot_be_left() {
     let mut case = silent().case;
-    for node in case.facts.machines.values_mut() {
+    for node in case.machines().values_mut() {
         node.labels.insert(ZONE.to_owned(), "a".to_owned());
     }
     assert_eq!(case.view(|view| view.possible_destinations().len()), 0);

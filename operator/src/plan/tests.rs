@@ -327,7 +327,7 @@ fn a_pod_follows_its_deleted_claim_only_where_all_servers_outlive_it() {
     case.check(3, 3, &[]);
     case.machine("m1").health = Health::Unreachable;
     case.check(3, 3, &["replace stranded pod demo-1"]);
-    case.facts.machines.clear();
+    case.machines().clear();
     case.check(3, 3, &["replace stranded pod demo-1"]);
     let lost = handoff::Server { name: server(1), incarnation: handoff::Incarnation(1) };
     case.ring.lost.push(Lost { server: lost, share: 0.5, ranges: ring::RangeSet::default() });

@@ -183,7 +183,7 @@ impl World {
 
     /// What the API server and the coordinator report, on top of a cluster at rest.
     pub(super) fn describe(&self, case: &mut Case) {
-        case.facts.machines.clear();
+        case.machines().clear();
         for number in 0..self.nodes.len() {
             if let Some(health) = self.health(number) {
                 case.add_machine(&format!("m{number}")).health = health;
