@@ -6,6 +6,7 @@ use shard_api::Standing;
 
 use super::*;
 use crate::facts::Health;
+use crate::obstacle::Obstacle;
 use crate::tests::{Case, HOSTNAME, server, volume_on, with_copies};
 
 const AFTER: u64 = 60;
@@ -74,7 +75,10 @@ fn a_deletion_is_announced_for_the_whole_timer() {
     assert_eq!([bench.run(1), bench.run(AFTER - 1)], ["at 61", "at 61"]);
     let message = bench.status().condition(crd::ConditionType::Degraded).unwrap().message.clone();
     assert!(message.starts_with("the claim data-demo-1 will be deleted at 1970-01-01T00:01:01Z"));
-    let withdrawn = format!("{:?}", crate::status::without_announcements(bench.status()));
+    let (before, time) = (bench.status(), Time(Timestamp::UNIX_EPOCH));
+    let withdrawn = crate::status::without_announcements(before.clone());
+    let withdrawn = format!("{:?}", Obstacle::Paused.in_status(&withdrawn, &before, None, &time));
+    assert!(withdrawn.contains("the PVC data-demo-1 (NodeUnreachable) is kept"), "{withdrawn}");
     assert!(!withdrawn.contains("1970-01-01T00:01:01Z"), "{withdrawn}");
     bench.announced.clear();
     assert_eq!(bench.run(1), "at 61", "the status was not written");

@@ -1,5 +1,6 @@
 //! Pure. What the status says about volume claims that are being deleted, or will be.
 
+use crd::ConditionType::Degraded;
 use crd::{KvClusterStatus, VolumeReplacement};
 use rebalance::ServerRole;
 
@@ -7,13 +8,15 @@ use super::joined;
 use crate::facts::VolumeDecision;
 use crate::view::View;
 
-/// Withdraws all announced deletions, for a cluster whose timers have stopped.
+/// Withdraws all announced deletions, for a cluster whose timers have stopped. The conditions that
+/// are derived from `Degraded` follow when the caller summarizes the status.
 pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterStatus {
-    for replacement in std::mem::take(&mut status.volume_replacements) {
-        let announced = format!("will be deleted at {} and refilled", replacement.time.0);
-        for condition in &mut status.conditions {
-            condition.message = condition.message.replace(&announced, "would have been refilled");
-        }
+    let canceled = std::mem::take(&mut status.volume_replacements).into_iter().map(|it| {
+        format!("the PVC {} ({}) is kept while the cluster is not reconciled", it.claim, it.reason)
+    });
+    let degraded = status.conditions.iter_mut().find(|it| it.type_ == Degraded.as_str());
+    if let Some((degraded, message)) = degraded.zip(joined(canceled)) {
+        degraded.message = message;
     }
     status
 }
