@@ -239,7 +239,11 @@ impl Healer {
             let is_zone = || facts.machines.values().any(|it| it.labels.get(ZONE) == Some(place));
             let may_exist =
                 facts.lacks_infrastructure() || facts.machines.contains_key(place) || is_zone();
-            !is_apart && !arrived.contains(pod) && may_exist
+            // Replicas are spread only for the moment while they have left the pod that moves.
+            let is_vacated = view.cluster.copies > 1
+                && view.is_wanted(pod)
+                && !facts.copies.groups.values().any(|group| group.wanted.contains(pod));
+            (!is_apart || is_vacated) && !arrived.contains(pod) && may_exist
         });
     }
 }

@@ -204,6 +204,20 @@ fn attempted_moves_are_kept_while_nodes_cannot_be_read() {
 }
 
 #[test]
+fn an_attempted_move_is_kept_until_its_pod_has_replicas_again() {
+    for (is_vacated, n_kept) in [(true, 1), (false, 0)] {
+        let mut bench = Bench { case: with_copies(4), ..silent() };
+        bench.case.add_machine("spare");
+        bench.healer.moved.insert((server(1), "spare".to_owned()));
+        for group in bench.case.facts.copies.groups.values_mut().filter(|_| is_vacated) {
+            group.wanted = [0, 2, 3].map(server).into();
+        }
+        bench.run(1);
+        assert_eq!(bench.healer.moved.len(), n_kept);
+    }
+}
+
+#[test]
 fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
     let mut bench = crowded();
     assert_eq!(bench.run(AFTER + 1), "delete SharedMachine");
