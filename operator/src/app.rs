@@ -14,7 +14,7 @@ use shell::net::{Sharing, TcpListener};
 use tower::BoxError;
 use tower::util::{MapRequestLayer, MapResultLayer};
 
-use crate::api_error::in_words;
+use crate::api_error::{in_words, is_forbidden};
 use crate::config::Config;
 use crate::controller;
 use crate::http;
@@ -123,9 +123,9 @@ async fn definition(client: &Client, config: &Config) -> anyhow::Result<()> {
     loop {
         match api.list_metadata(&ListParams::default().limit(1)).await {
             Ok(_) => return Ok(()),
-            Err(Error::Api(status)) if status.code == 403 => bail!(
+            Err(error) if is_forbidden(&error) => bail!(
                 "the service account may not list kvclusters: {}; install the chart's roles",
-                status.message
+                in_words(&error)
             ),
             Err(error) => {
                 let why = match &error {

@@ -4,13 +4,14 @@
 use std::collections::BTreeSet;
 
 use crd::KvCluster;
-use crd::names::{CLUSTER_ID_LABEL, CLUSTER_LABEL};
+use crd::names::CLUSTER_LABEL;
 use handoff::ClusterId;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, ListParams, Patch, PatchParams};
 use kube::{Client, Resource as _, ResourceExt};
 use serde_json::json;
 
+use crate::facts::ClaimFacts;
 use crate::obstacle::Obstacle;
 
 /// The id under which the cluster's volumes are known. It is settled once, durably, before anything
@@ -36,12 +37,9 @@ pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<Clust
             "volume claims of an earlier cluster {name} are being deleted; waiting until they are"
         )));
     }
-    let has_volume =
-        |claim: &&PersistentVolumeClaim| claim.spec.as_ref()?.volume_name.as_ref().map(drop);
-    let kept = claims.iter().filter(|claim| has_volume(claim).is_some());
-    let kept: BTreeSet<&str> =
-        kept.filter_map(|claim| Some(&**claim.labels().get(CLUSTER_ID_LABEL)?)).collect();
-    let ids: Vec<&str> = kept.into_iter().collect();
+    let kept = claims.iter().map(ClaimFacts::of).filter(|claim| claim.is_bound);
+    let kept: BTreeSet<String> = kept.filter_map(|claim| claim.cluster_id).collect();
+    let ids: Vec<&str> = kept.iter().map(String::as_str).collect();
     let id = match *ids {
         [] => parse(&uid.replace('-', ""))?,
         [id] => parse(id)?,

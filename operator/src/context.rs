@@ -8,6 +8,7 @@ use crd::api::ClusterName;
 use kube::runtime::events::Recorder;
 use kube::runtime::reflector::ObjectRef;
 use kube::{Client, Resource as _, ResourceExt};
+use ring::RingDocument;
 use tokio::sync::mpsc;
 
 use crate::apply::WrittenObjects;
@@ -47,6 +48,14 @@ pub(crate) struct Memory {
     pub(crate) hosting: Option<Hosting>,
     /// Looks that failed, since the last that did not.
     pub(crate) failures: u32,
+}
+
+impl Memory {
+    /// The committed ring document, if a coordinator is running and knows one.
+    pub(crate) fn document(&self) -> Option<RingDocument> {
+        let membership = self.coordinator.as_ref()?.coordinator.watch_membership();
+        Some(membership.borrow().as_ref()?.document.clone())
+    }
 }
 
 impl Context {

@@ -7,7 +7,6 @@ use handoff::ClusterId;
 use kube::Client;
 use kube::runtime::reflector::ObjectRef;
 use rebalance::{ClusterState, Coordinator, CoordinatorConfig, RingStoreError};
-use ring::RingDocument;
 use shard_api::{Secret, ServerAddresses};
 use tokio::sync::{mpsc, watch};
 
@@ -66,16 +65,6 @@ impl RunningCoordinator {
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
         self.settings == (cluster.id, cluster.spec.rebalance, token.clone())
             && self.coordinator.status().state != ClusterState::Superseded
-    }
-
-    /// Whether it knows a ring document.
-    pub(crate) fn has_ring(&self) -> bool {
-        self.coordinator.watch_membership().borrow().is_some()
-    }
-
-    /// That ring document.
-    pub(crate) fn document(&self) -> Option<RingDocument> {
-        Some(self.coordinator.watch_membership().borrow().as_ref()?.document.clone())
     }
 
     /// Tells it where the servers are.

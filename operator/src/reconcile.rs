@@ -87,7 +87,7 @@ impl Reconcile<'_> {
         let cluster = self.resolve_replication_factor(cluster, &hosting).await?;
         let coordinator = self.run_coordinator(resource, &cluster, &facts, &hosting, token).await?;
         let accepted = self.accept_losses(resource, &coordinator).await;
-        let (ring, document) = observe::ring(&coordinator);
+        let (ring, document) = (coordinator.status(), self.memory.document());
         let observed =
             View { cluster: &cluster, facts: &facts, document: document.as_ref(), ring: &ring };
 

@@ -256,10 +256,7 @@ impl View<'_> {
         }
         let serves = |name: &str| is_member(name) && self.server(name).is_some_and(|one| one.ready);
         let wanted = self.cluster.servers().into_iter();
-        let stuck = wanted.filter(|server| !serves(server)).filter_map(|server| {
-            let trouble = self.facts.pods.get(&server)?.trouble.as_ref()?;
-            Some(format!("{server} does not run: {trouble}"))
-        });
+        let stuck = wanted.filter(|server| !serves(server)).filter_map(|it| self.pod_failure(&it));
         if let Some(stuck) = joined(stuck.chain(self.facts.copies.refusals.iter().cloned())) {
             return Some(stuck);
         }
@@ -286,10 +283,12 @@ impl View<'_> {
             || pods.values().any(|pod| pod.is_terminating || !pod.is_ready)
     }
 
+    fn pod_failure(&self, pod: &str) -> Option<String> {
+        Some(format!("{pod} does not run: {}", self.facts.pods.get(pod)?.trouble.as_ref()?))
+    }
+
     fn first_reason(&self, otherwise: &str) -> String {
-        let stuck = self.facts.pods.iter().find_map(|(server, pod)| {
-            Some(format!("{server} does not run: {}", pod.trouble.as_ref()?))
-        });
+        let stuck = self.facts.pods.keys().find_map(|pod| self.pod_failure(pod));
         let reason = || self.ring.reasons.first().cloned();
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }

@@ -45,19 +45,8 @@ pub(crate) struct Watched {
     pub(crate) synced: Shared<BoxFuture<'static, ()>>,
 }
 
-/// What is watched, by the name of its kind.
-type Kinds = BTreeMap<String, Box<dyn Kind>>;
-
-/// What is watched of one kind, as far as all kinds are alike.
-trait Kind: Send + Sync {
-    fn metadata(&self, namespace: &str, name: &str) -> Option<ObjectMeta>;
-}
-
-impl<K: Resource<DynamicType = ()> + Clone + Send + Sync + 'static> Kind for Store<K> {
-    fn metadata(&self, namespace: &str, name: &str) -> Option<ObjectMeta> {
-        Some(self.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
-    }
-}
+/// For each kind, by its name: looks up the metadata of an object by namespace and name.
+type Kinds = BTreeMap<String, Box<dyn Fn(&str, &str) -> Option<ObjectMeta> + Send + Sync>>;
 
 impl Watched {
     /// Begins to watch one namespace or all; the streams have to be polled for the stores to be
@@ -85,7 +74,7 @@ impl Watched {
 
     /// What every object has, of the one of that kind and name.
     pub(crate) fn metadata(&self, kind: &str, namespace: &str, name: &str) -> Option<ObjectMeta> {
-        self.kinds.get(kind)?.metadata(namespace, name)
+        self.kinds.get(kind)?(namespace, name)
     }
 
     /// What is there of one cluster.
@@ -179,8 +168,11 @@ impl Watches<'_> {
             .touched_objects()
             .filter_map(|object| future::ready(cluster_of(object)));
         self.triggers.push(stream.boxed());
-        self.kinds.insert(K::kind(&()).into_owned(), Box::new(store.clone()));
-        let synced = store.clone();
+        let (cached, synced) = (store.clone(), store.clone());
+        let metadata = move |namespace: &str, name: &str| {
+            Some(cached.get(&ObjectRef::new(name).within(namespace))?.meta().clone())
+        };
+        self.kinds.insert(K::kind(&()).into_owned(), Box::new(metadata));
         self.waiters.push(async move { synced.wait_until_ready().map(drop).await }.boxed());
         store
     }

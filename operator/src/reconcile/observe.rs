@@ -1,14 +1,12 @@
 //! Shell. The steps that collect the observed state from Kubernetes, the hosts and the coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
 use crd::KvCluster;
 use crd::api::ClusterName;
 use handoff::ClusterId;
-use rebalance::{Coordinator, Status};
-use ring::RingDocument;
+use rebalance::Coordinator;
 use shard_api::Secret;
 use shell::clock::since_boot;
 
@@ -82,8 +80,8 @@ impl<'a> Reconcile<'a> {
                 Hosting::start(cluster, &self.stored_status(), facts, token, news).await
             }
         };
-        let document = self.memory.coordinator.as_ref().and_then(RunningCoordinator::document);
-        let document = document.or_else(|| resource.status.as_ref()?.ring_document().ok()?);
+        let stored = || resource.status.as_ref()?.ring_document().ok()?;
+        let document = self.memory.document().or_else(stored);
         hosting.look(facts, document.as_ref());
         hosting
     }
@@ -113,8 +111,7 @@ impl<'a> Reconcile<'a> {
     ) -> Result<Coordinator, Obstacle> {
         let client = &self.context.client;
         let has_ring = |it: &KvCluster| it.status.as_ref().is_some_and(|it| it.ring.is_some());
-        let knows_ring =
-            |memory: &Memory| memory.coordinator.as_ref().is_some_and(RunningCoordinator::has_ring);
+        let knows_ring = |memory: &Memory| memory.document().is_some();
         if !has_ring(resource) && knows_ring(self.memory) {
             let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await;
             if !has_ring(&live.map_err(Obstacle::to("read the KvCluster"))?) {
@@ -155,11 +152,4 @@ impl<'a> Reconcile<'a> {
         let turn = infrastructure.turn().observe(&view.cluster.uid, view.facts, since_boot());
         (capacity.measure(&self.context.client, view, turn).await, turn)
     }
-}
-
-/// Returns the coordinator's status and the committed ring document.
-pub(super) fn ring(coordinator: &Coordinator) -> (Arc<Status>, Option<RingDocument>) {
-    let status = coordinator.status();
-    let membership = coordinator.watch_membership().borrow().clone();
-    (status, membership.map(|it| it.document.clone()))
 }
