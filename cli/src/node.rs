@@ -6,9 +6,10 @@ use std::time::Duration;
 
 use clap::Args;
 use handoff::ClusterId;
-use kvnode::store::{Seat, StoreConfig};
+use kvnode::store::StoreConfig;
 use kvnode::{
     Access, Addresses, Config, CopiesConfig, HandoffLimits, Listeners, Rests, RingSource, RunError,
+    Seat,
 };
 use tokio_util::task::LocalPoolHandle;
 

@@ -12,7 +12,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::RecvError;
 use tokio::task::JoinError;
-use tokio_util::task::LocalPoolHandle;
 
 use crate::config::{Addresses, Config};
 use crate::control::{self, ControlParts, Opened};
@@ -24,30 +23,6 @@ use crate::upkeep;
 
 /// Why a part has ended that was not told to.
 const SILENT: &str = "nothing was said";
-
-/// Runs a node until a signal says stop. Blocks this thread.
-pub(crate) fn run(config: &Config) -> Result<(), RunError> {
-    let with_stdin = config.exit_with_stdin;
-    run_with(config, Listeners::open(config)?, DataServer::start, async move {
-        let reason = shell::signal::shutdown(with_stdin).await?;
-        tracing::info!(?reason, "stopping");
-        Ok(())
-    })
-}
-
-/// Runs a node until `stop` says so, with its connections and commands on one of these threads,
-/// which other servers and routers of this process may share. Blocks this thread.
-///
-/// # Errors
-/// As [`run`]; and where `stop` fails.
-pub fn run_beside_others(
-    config: &Config,
-    listeners: Listeners,
-    threads: &LocalPoolHandle,
-    stop: impl Future<Output = io::Result<()>>,
-) -> Result<(), RunError> {
-    run_with(config, listeners, |data| Ok(data.start_on(threads)), stop)
-}
 
 /// Where a node listens. Nobody is answered yet.
 #[derive(Debug)]
@@ -81,15 +56,6 @@ impl Listeners {
             peer: self.peer.local_addr()?.to_string(),
         })
     }
-}
-
-fn run_with(
-    config: &Config,
-    listeners: Listeners,
-    start: impl FnOnce(DataServer) -> io::Result<DataEnd>,
-    stop: impl Future<Output = io::Result<()>>,
-) -> Result<(), RunError> {
-    serve(runtime()?, config, listeners, control::open(config)?, start, stop)
 }
 
 /// For what is no client's command.

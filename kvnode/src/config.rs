@@ -5,10 +5,11 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use handoff::ClusterId;
+use serde::{Deserialize, Serialize};
 
 use crate::Access;
 use crate::ownership::RingSource;
-use crate::store::{Durability, MAX_KEY_BYTES, Seat, StoreConfig};
+use crate::store::{Durability, MAX_KEY_BYTES, StoreConfig};
 use crate::transfer::{HandoffLimits, Rests};
 
 /// Bytes in a mebibyte.
@@ -119,6 +120,17 @@ impl Config {
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
         resp::Limits::for_values(self.value_bytes_max.max(MAX_KEY_BYTES))
     }
+}
+
+/// Where a copy belongs. Its directory is of no use anywhere else: it would bring other data, or
+/// vote twice.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Seat {
+    /// The random id of all copies with one common log.
+    pub group: u64,
+    /// The name of its host.
+    #[serde(default)]
+    pub host: String,
 }
 
 /// What one of several copies of a server is told at its start. Where the others are it learns over

@@ -8,9 +8,10 @@ use handoff::ClusterId;
 use ring::RingRange;
 
 use crate::config::{Addresses, Config};
-use crate::control::{self, Opened};
+use crate::control::Opened;
 use crate::ownership::RingSource;
 use crate::store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
+use crate::unreplicated;
 
 /// The server stops so often; the last time leaves records in a journal, the others in tables.
 const N_LIVES: u32 = 3;
@@ -84,7 +85,7 @@ fn open(dir: &Path) -> Result<Opened, String> {
         disk_reserve_bytes: 0,
         ..StoreConfig::small(Durability::EverySec)
     };
-    control::open(&config).map_err(text)
+    unreplicated::open(&config).map_err(text)
 }
 
 fn key(number: u32) -> RecordKey {

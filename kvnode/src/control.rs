@@ -10,7 +10,7 @@ use handoff::Decisions;
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use shard_api::Peers;
-use shell::clock::{Clock, SystemClock};
+use shell::clock::Clock;
 use shell::drain::{self, DrainToken};
 use shell::net::{Listening, TcpListener};
 use shell::rng::OsRng;
@@ -19,7 +19,6 @@ use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
 
 use crate::admin::{self, Api, CopyApi};
-use crate::alone;
 use crate::config::Config;
 use crate::executor::{ControlSender, Identity};
 use crate::metrics::Metrics;
@@ -27,7 +26,7 @@ use crate::ownership::{
     self, Environment, Message, Ownership, RingReader, VolumeError, VolumeLock, open_decisions,
 };
 use crate::run_error::RunError;
-use crate::store::{Holds, HybridClock, OpenError, Store, holds};
+use crate::store::{HybridClock, OpenError, Store};
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
 /// Where the store is in a data directory.
@@ -71,18 +70,7 @@ pub(crate) fn lock(config: &Config) -> Result<Arc<VolumeLock>, RunError> {
     Ok(Arc::new(lock.map_err(|error| RunError::Refused(error.into()))?))
 }
 
-/// Locks and opens the data directory.
-pub(crate) fn open(config: &Config) -> Result<Opened, RunError> {
-    let lock = lock(config)?;
-    let dir = config.data_dir.join(STORE_DIR);
-    if let Holds::Copy(_) = holds(&dir)? {
-        alone::end_group(&dir, config.store, false)?;
-    }
-    let open_store = |dir: &Path| Store::open(dir, config.store);
-    open_parts(config, lock, Arc::new(SystemClock::new()), open_store)
-}
-
-/// As [`open`] for a locked directory, with a wall clock, and a way to open the store.
+/// Opens a locked data directory, given a wall clock and a way to open its store.
 pub(crate) fn open_parts(
     config: &Config,
     lock: Arc<VolumeLock>,

@@ -6,8 +6,8 @@ use handoff::{Decisions, invariants};
 
 use crate::command::fuzz_payload;
 use crate::executor::Admission;
-use crate::group::fuzz_frame;
 use crate::ownership::{fuzz_decisions, fuzz_segments};
+use crate::replication::fuzz_frame;
 use crate::store::{Record, RecordHead, RecordKey};
 use crate::transfer::fuzz_frames;
 

@@ -21,7 +21,7 @@ use crate::admin::Refused;
 use crate::config::Config;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::{app, control};
+use crate::{app, unreplicated};
 use api::{HostApi, Orders};
 use volume::{Entry, Volume};
 
@@ -53,7 +53,7 @@ pub(crate) fn run(config: &Config, cluster: &ClusterName) -> Result<(), RunError
 
 /// Is the server, until the process is to end or to become a host.
 fn run_alone(config: &Config, volume: &Volume, stop: &CancellationToken) -> Result<(), RunError> {
-    let (listeners, mut opened) = (app::Listeners::open(config)?, control::open(config)?);
+    let (listeners, mut opened) = (app::Listeners::open(config)?, unreplicated::open(config)?);
     let (at, incarnation) = (&config.addresses, opened.identity.server.incarnation);
     let ports =
         CopyPorts { resp: at.resp.port(), http: at.http.port(), peer: at.peer.port(), copy: 0 };

@@ -2,7 +2,6 @@
 //! of its ranges, and the handoffs that move them.
 
 mod admin;
-mod alone;
 mod app;
 mod command;
 mod config;
@@ -12,13 +11,13 @@ mod control;
 mod executor;
 #[doc(hidden)]
 pub mod fuzzing;
-mod group;
 #[cfg(feature = "kubernetes")]
 mod host;
 #[doc(hidden)]
 pub mod hot_paths;
 mod metrics;
 mod ownership;
+mod replication;
 mod run_error;
 mod server;
 #[cfg(feature = "simulation")]
@@ -28,15 +27,17 @@ mod store_work;
 #[cfg(test)]
 mod tests;
 mod transfer;
+mod unreplicated;
 mod upkeep;
 
-pub use app::{Listeners, run_beside_others};
-pub use config::{Addresses, Config, CopiesConfig};
-pub use group::{discard_copy, found_group};
+pub use app::Listeners;
+pub use config::{Addresses, Config, CopiesConfig, Seat};
 pub use ownership::RingSource;
+pub use replication::{discard_copy, found_group};
 pub use run_error::RunError;
 pub use shard_api::Access;
 pub use transfer::{HandoffLimits, Rests};
+pub use unreplicated::run_beside_others;
 
 /// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the
 /// process itself.
@@ -45,9 +46,9 @@ pub use transfer::{HandoffLimits, Rests};
 /// It could not start, or a part of it ended by itself.
 pub fn run(config: &Config) -> Result<(), RunError> {
     match (&config.copies, &config.addresses.ring_source) {
-        (Some(copies), _) => match group::run(config, copies)? {},
+        (Some(copies), _) => match replication::run(config, copies)? {},
         #[cfg(feature = "kubernetes")]
         (None, RingSource::Kubernetes(cluster)) => host::run(config, cluster),
-        (None, RingSource::Coordinator(_)) => app::run(config),
+        (None, RingSource::Coordinator(_)) => unreplicated::run(config),
     }
 }

@@ -8,16 +8,15 @@ mod apply;
 mod clock;
 mod commit_queue;
 mod config;
-mod copied;
 mod count;
 mod delete;
 mod disk_watch;
-mod durable_file;
-mod engine;
-mod error;
-mod format;
+pub(crate) mod durable_file;
+pub(crate) mod engine;
+pub(crate) mod error;
+pub(crate) mod format;
 mod group_commit;
-mod lease;
+pub(crate) mod lease;
 mod meta;
 mod op;
 mod pipeline;
@@ -40,15 +39,11 @@ use bytes::Bytes;
 use ring::RingRange;
 
 pub use config::{Durability, StoreConfig};
-pub use copied::Seat;
 pub use engine::{Engine, MemoryEngine, OnCommit};
 pub use lease::Lease;
 pub use record::{Kind, Record, RecordKey};
 
 pub(crate) use clock::{HybridClock, unix_ms_of};
-pub(crate) use copied::{
-    CopiedEngine, CopyDisk, CopyFiles, Digest, Holds, Proposal, discard_copy, holds,
-};
 pub(crate) use delete::Trimmed;
 pub(crate) use durable_file::{if_there, replace as replace_file};
 pub(crate) use engine::{Piece, Staging};
@@ -59,7 +54,7 @@ pub(crate) use pipeline::Patience;
 pub(crate) use record::{MAX_KEY_BYTES, RecordHead};
 pub(crate) use sweep::{Due, Sweeper};
 #[cfg(test)]
-pub(crate) use tests::{FaultyEngine, TestClock, copy as copy_directory};
+pub(crate) use tests::{FaultyEngine, TestClock};
 pub(crate) use writer::Writer;
 
 use engine::DiskEngine;

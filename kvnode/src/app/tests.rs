@@ -4,10 +4,11 @@ use resp::Value;
 use ring::RangeSet;
 use shell::exit;
 
-use super::{Listeners, run};
+use super::Listeners;
 use crate::store::Durability;
 use crate::tests::client::Client;
 use crate::tests::cluster::Cluster;
+use crate::unreplicated::run;
 
 fn ask(client: &mut Client, line: &str) -> Value {
     let words: Vec<&str> = line.split(' ').collect();

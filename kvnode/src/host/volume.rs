@@ -10,12 +10,13 @@ use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
 use crate::admin::Refused;
-use crate::config::Config;
-use crate::control::{self, STORE_DIR};
-use crate::group::{discard_copy, found_group};
+use crate::config::{Config, Seat};
+use crate::control::STORE_DIR;
 use crate::ownership::VolumeError;
+use crate::replication::{discard_copy, found_group};
 use crate::run_error::RunError;
-use crate::store::{OpenError, Seat, if_there, replace_file};
+use crate::store::{OpenError, if_there, replace_file};
+use crate::unreplicated;
 
 const FILE: &str = "host.json";
 const FORMAT: u32 = 1;
@@ -117,7 +118,7 @@ impl Volume {
 
     /// Makes the store of a new server.
     pub(super) fn create(&self, server: &str) -> Result<Incarnation, RunError> {
-        Ok(control::open(&self.config(server))?.identity.server.incarnation)
+        Ok(unreplicated::open(&self.config(server))?.identity.server.incarnation)
     }
 
     pub(super) fn found(&self, server: &str, group: u64) -> Result<(), RunError> {
@@ -138,7 +139,7 @@ impl Volume {
     /// Clears the place of an only copy. On a new volume that is the store which the pod made
     /// before it was told that its server lives on elsewhere.
     pub(super) fn vacate(&self) -> Result<(), RunError> {
-        if !control::open(&self.0)?.decisions.owned().is_empty() {
+        if !unreplicated::open(&self.0)?.decisions.owned().is_empty() {
             return self.discard(&self.0.name, NO_GROUP);
         }
         let aside = discard_copy(&self.0, NO_GROUP)?;

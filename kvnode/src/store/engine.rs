@@ -32,12 +32,12 @@ use bytes::Bytes;
 use super::error::StoreError;
 use super::lease::Lease;
 pub(crate) use checkpoint::{Checkpoint, Piece, Staging};
-pub(super) use disk::{DiskEngine, Logged};
-pub(super) use frame::{Position, decode_changes, encode_changes};
-pub(super) use journal::Place;
+pub(crate) use disk::{DiskEngine, Logged};
+pub(crate) use frame::{Position, decode_changes, encode_changes};
+pub(crate) use journal::Place;
 pub use memory::MemoryEngine;
-pub(super) use read_failures::ReadFailures;
-pub(super) use tree_files::require_tables;
+pub(crate) use read_failures::ReadFailures;
+pub(crate) use tree_files::require_tables;
 
 /// A sorted table of the engine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,12 +54,12 @@ pub enum Table {
 
 impl Table {
     /// Each at the place of its number.
-    pub(super) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Heads];
+    pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Heads];
     /// Those of a store of format 2.
-    pub(super) const OF_FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
+    pub(crate) const OF_FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
 
     /// The name of its directory.
-    pub(super) fn dir(self) -> String {
+    pub(crate) fn dir(self) -> String {
         (self as u8 + 1).to_string()
     }
 }
@@ -75,7 +75,7 @@ pub enum Change {
 
 impl Change {
     /// Table, key and value; none where the key is removed.
-    pub(super) const fn parts(&self) -> (Table, &Bytes, Option<&Bytes>) {
+    pub(crate) const fn parts(&self) -> (Table, &Bytes, Option<&Bytes>) {
         match self {
             Self::Put(table, key, value) => (*table, key, Some(value)),
             Self::Remove(table, key) => (*table, key, None),
@@ -83,14 +83,14 @@ impl Change {
     }
 
     /// Bytes of key and value.
-    pub(super) fn n_bytes(&self) -> usize {
+    pub(crate) fn n_bytes(&self) -> usize {
         let (_, key, value) = self.parts();
         key.len() + value.map_or(0, Bytes::len)
     }
 }
 
 /// Entries of a table in key order: what was there when the scan was begun, as it was or newer.
-pub(super) type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
+pub(crate) type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
 
 /// Called when a commit is done, on any thread. It must not wait.
 pub type OnCommit = Box<dyn FnOnce() + Send>;

@@ -102,7 +102,7 @@ impl StoreError {
     }
 
     /// Whether a write found the volume or a quota full. It did nothing and may be tried again.
-    pub(super) fn is_no_space(&self) -> bool {
+    pub(crate) fn is_no_space(&self) -> bool {
         matches!(self, Self::Io(error) if is_no_space(error))
     }
 
@@ -136,7 +136,7 @@ pub(crate) fn fatal(error: &StoreError) -> ! {
 }
 
 /// Whether a write failed because the volume or a quota is full.
-pub(super) fn is_no_space(error: &io::Error) -> bool {
+pub(crate) fn is_no_space(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 

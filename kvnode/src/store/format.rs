@@ -20,7 +20,7 @@ const WITHOUT_HASHES: u32 = 3;
 /// Without the table of heads as well.
 const WITHOUT_HEADS: u32 = 2;
 /// The engine's own directory inside of it.
-pub(super) const ENGINE_DIR: &str = "engine";
+pub(crate) const ENGINE_DIR: &str = "engine";
 
 const FORMAT_FILE: &str = "FORMAT";
 const CREATING_FILE: &str = "CREATING";
@@ -31,7 +31,7 @@ const MAX_FORMAT_BYTES: usize = 64;
 
 /// How many copies the server has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Use {
+pub(crate) enum Use {
     /// One.
     Alone,
     /// Several. A store that had one becomes the first of them.
@@ -49,17 +49,17 @@ impl Use {
 
 /// What a directory holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Prepared {
+pub(crate) struct Prepared {
     /// The tables that the engine has to have.
-    pub(super) tables: &'static [Table],
+    pub(crate) tables: &'static [Table],
     /// Else [`finish_creation`] is due once the other tables are there.
-    pub(super) is_newest: bool,
+    pub(crate) is_newest: bool,
 }
 
 const EMPTY: Prepared = Prepared { tables: &[], is_newest: false };
 
 /// Looks at the directory, and makes it where it does not exist.
-pub(super) fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
+pub(crate) fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
     let io_error = |source| OpenError::from_io(dir, source);
     fs::create_dir_all(dir).map_err(io_error)?;
     if let Some(format) = if_there(fs::read(dir.join(FORMAT_FILE))).map_err(io_error)? {
@@ -89,7 +89,7 @@ pub(super) fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
 }
 
 /// Marks a directory as a whole store of the newest format for this use.
-pub(super) fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> {
+pub(crate) fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> {
     let text = format!("{FORMAT_HEAD}{}\n", use_as.format());
     replace(&dir.join(FORMAT_FILE), text.as_bytes())
         .and_then(|()| if_there(fs::remove_file(dir.join(CREATING_FILE))).map(drop))
@@ -97,7 +97,7 @@ pub(super) fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> 
 }
 
 /// Whether a store was made there.
-pub(super) fn is_finished(dir: &Path) -> bool {
+pub(crate) fn is_finished(dir: &Path) -> bool {
     dir.join(FORMAT_FILE).exists()
 }
 

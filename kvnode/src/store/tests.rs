@@ -1,7 +1,6 @@
 //! Tests of the store.
 
 mod clock;
-mod copied;
 mod crash;
 mod faulty_engine;
 mod former_formats;
@@ -22,12 +21,10 @@ use tokio::sync::watch;
 
 use super::apply::Applied;
 use super::engine::Change;
-use super::records::Records;
 use super::sweep::Due;
 use super::*;
 pub(crate) use clock::TestClock;
 pub(crate) use faulty_engine::FaultyEngine;
-pub(crate) use former_formats::copy;
 
 type Model = BTreeMap<RecordKey, Record>;
 

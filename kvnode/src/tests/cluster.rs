@@ -23,10 +23,10 @@ use tokio::sync::{Notify, oneshot};
 use super::client::Client;
 use crate::app::{self, Listeners, Parts};
 use crate::config::{Addresses, Config};
-use crate::control;
 use crate::ownership::RingSource;
 use crate::run_error::RunError;
 use crate::store::{Durability, StoreConfig};
+use crate::unreplicated;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
@@ -70,7 +70,7 @@ fn run(
     listeners: Listeners,
     ending: oneshot::Receiver<()>,
 ) -> Result<(), RunError> {
-    let opened = control::open(config)?;
+    let opened = unreplicated::open(config)?;
     let _lock = Arc::clone(&opened.lock);
     let Parts { data, control, drain } = app::assemble(config, listeners, &opened)?;
     let mut data = data.start().unwrap();

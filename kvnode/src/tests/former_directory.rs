@@ -8,9 +8,10 @@ use std::path::Path;
 use handoff::ClusterId;
 
 use crate::config::{Addresses, Config};
-use crate::control::{self, Opened};
+use crate::control::Opened;
 use crate::ownership::RingSource;
-use crate::store::{Durability, RecordKey, StoreConfig, copy_directory};
+use crate::store::{Durability, RecordKey, StoreConfig};
+use crate::unreplicated;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures/server_of_format_5");
 const INCARNATION: u128 = 0x407b_7a32_22d6_73a6_21a8_2db2_2f49_8747;
@@ -32,7 +33,7 @@ fn it_opens_whole_and_its_files_become_part_of_the_store() {
         StoreConfig { disk_reserve_bytes: 0, ..StoreConfig::small(Durability::EverySec) };
     let mut highest = LAST_VERSION;
     for _start in 0..3 {
-        let Opened { store, clock, decisions, .. } = control::open(&config).unwrap();
+        let Opened { store, clock, decisions, .. } = unreplicated::open(&config).unwrap();
         assert_eq!((decisions.term(), decisions.server().incarnation.0), (8, INCARNATION));
         for n in 0..30 {
             let record = store.get(&RecordKey::new(format!("key:{n}").as_bytes())).unwrap();
@@ -43,5 +44,18 @@ fn it_opens_whole_and_its_files_become_part_of_the_store() {
         highest = clock.last_version();
         let mut left = fs::read_dir(dir.path()).unwrap().map(|entry| entry.unwrap().file_name());
         assert!(left.all(|name| name == "LOCK" || name == "store"));
+    }
+}
+
+/// Copies a directory with all that is in it.
+pub(crate) fn copy_directory(from: &Path, to: &Path) {
+    std::fs::create_dir_all(to).unwrap();
+    for entry in std::fs::read_dir(from).unwrap() {
+        let entry = entry.unwrap();
+        let to = to.join(entry.file_name());
+        match entry.file_type().unwrap().is_dir() {
+            true => copy_directory(&entry.path(), &to),
+            false => std::fs::copy(entry.path(), to).map(|_| ()).unwrap(),
+        }
     }
 }

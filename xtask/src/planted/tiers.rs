@@ -58,7 +58,7 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         | Bug::FillSkipsLastWrites
         | Bug::ClockLimitNotInLog
         | Bug::UncommittedInTables
-        | Bug::EmptiedCopyKeepsName => &[Unit("kvnode::store::tests::copied")],
+        | Bug::EmptiedCopyKeepsName => &[Unit("kvnode::replication::storage")],
         Bug::RouterKeepsOldRing => &[Unit("router")],
         Bug::LimitKeepsWrites | Bug::WatchMissesRecreation => &[Unit("kvnode::executor")],
         Bug::CloseDropsCommands => &[Unit("kvnode::server"), Unit("router")],

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use kvnode::store::Seat;
+use kvnode::Seat;
 use rebalance::CopyStep;
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};

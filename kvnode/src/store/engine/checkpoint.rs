@@ -55,7 +55,7 @@ impl Checkpoint {
     }
 
     /// `None` after the last one. A damaged table is an error, so that damage does not spread.
-    pub(in crate::store) fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
+    pub(crate) fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
         while let Some((path, table)) = self.tables.last() {
             let bytes = read_on(table, &mut self.reading).map_err(|error| {
                 StoreError::Unreadable { path: table.path.to_path_buf(), detail: error.to_string() }
@@ -95,7 +95,7 @@ pub(crate) struct Staging {
 }
 
 impl Staging {
-    pub(in crate::store) fn new(dir: PathBuf) -> io::Result<Self> {
+    pub(crate) fn new(dir: PathBuf) -> io::Result<Self> {
         for table in Table::ALL {
             fs::create_dir_all(dir.join(table.dir()).join(TABLES_FOLDER))?;
         }
@@ -131,7 +131,7 @@ impl Staging {
     }
 
     /// Keeps it, under this name.
-    pub(in crate::store) fn keep_as(self, path: &Path) -> io::Result<()> {
+    pub(crate) fn keep_as(self, path: &Path) -> io::Result<()> {
         fs::rename(&self.dir, path)
     }
 }

@@ -35,14 +35,14 @@ use super::tables::Tables;
 use super::{Change, Engine, Scan, Table};
 use crate::store::durable_file::sync_dir;
 use crate::store::{OnFailure, OpenError, StoreConfig, StoreError};
-pub(in crate::store) use copied::Logged;
+pub(crate) use copied::Logged;
 
 /// How many full memtables may wait to be written out before commits wait for them.
 const MAX_FULL: usize = 4;
 const LOCK_FILE: &str = "LOCK";
 
 /// See the module.
-pub(in crate::store) struct DiskEngine {
+pub(crate) struct DiskEngine {
     pub(super) shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// Holds the lock on the directory.
@@ -93,7 +93,7 @@ struct Work {
 impl DiskEngine {
     /// Opens or creates the engine's files in a directory of their own. A thread that fails tells
     /// it at once, also while the engine is closed.
-    pub(in crate::store) fn open(
+    pub(crate) fn open(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,

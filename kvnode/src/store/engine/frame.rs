@@ -28,10 +28,10 @@ const CHECKSUM_BYTES: usize = 4;
 
 /// The place of a commit in the log. Those of format 1 have none, which is before all others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::store) struct Position {
-    pub(in crate::store) index: u64,
+pub(crate) struct Position {
+    pub(crate) index: u64,
     /// That of the leader who made the commit; 0 where a server has one copy.
-    pub(in crate::store) term: u64,
+    pub(crate) term: u64,
 }
 
 impl Position {
@@ -147,7 +147,7 @@ pub(super) fn encode_frame(
 }
 
 /// Adds the changes to the bytes, for [`decode_changes`].
-pub(in crate::store) fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
+pub(crate) fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
     for change in changes {
         let (table, key, value) = change.parts();
         bytes.put_u8(table as u8 | if value.is_none() { REMOVED } else { 0 });
@@ -224,7 +224,7 @@ fn anywhere(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
 }
 
 /// The changes of a frame; `None` where they have not the right form.
-pub(in crate::store) fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
+pub(crate) fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     while body.has_remaining() {
         let kind = body.try_get_u8().ok()?;

@@ -69,10 +69,10 @@ pub(super) struct Log {
 
 /// Where a frame is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::store) struct Place {
-    pub(in crate::store) journal: u64,
-    pub(in crate::store) at: u64,
-    pub(in crate::store) n_bytes: u64,
+pub(crate) struct Place {
+    pub(crate) journal: u64,
+    pub(crate) at: u64,
+    pub(crate) n_bytes: u64,
 }
 
 /// What the frame at this place holds.

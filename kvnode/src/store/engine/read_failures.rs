@@ -30,7 +30,7 @@ impl Default for ReadFailures {
 }
 
 impl ReadFailures {
-    pub(in crate::store) fn note(&self, error: &StoreError) {
+    pub(crate) fn note(&self, error: &StoreError) {
         let n_failures = self.count.inc() + 1;
         let (last, log) = &mut *self.last.lock();
         *last = Some(error.to_string());

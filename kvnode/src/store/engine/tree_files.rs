@@ -38,7 +38,7 @@ const ENTRY_REST_BYTES: usize = 25;
 pub(super) struct TreeFiles(Vec<PathBuf>);
 
 /// Refuses a directory where one of these trees is missing, which would be made anew and empty.
-pub(in crate::store) fn require_tables(dir: &Path, tables: &[Table]) -> Result<(), OpenError> {
+pub(crate) fn require_tables(dir: &Path, tables: &[Table]) -> Result<(), OpenError> {
     for table in tables {
         let path = dir.join(table.dir());
         let current = path.join(CURRENT_FILE);

@@ -14,7 +14,7 @@ const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/store/tests/fix
 const LONG_BYTES: usize = 2_000;
 
 /// Copies a directory with all that is in it.
-pub(crate) fn copy(from: &Path, to: &Path) {
+fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let entry = entry.unwrap();
@@ -86,9 +86,6 @@ fn check(fixture: &str, mut expected: Model) {
             (record.version, record.expiry_ms) = (301 + start, expiry_ms);
             store.commit(&[Op::PutHead(key(n), record.encode(), former_ms)]).unwrap();
         }
-        drop(store);
-        // The same holds when the server has had several copies in between.
-        copied::found(dir.path()).become_alone().unwrap();
     }
 }
 

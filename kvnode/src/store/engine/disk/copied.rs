@@ -18,20 +18,20 @@ use crate::store::{OnFailure, OpenError, StoreConfig, StoreError};
 const MAX_FULL_OF_COPY: usize = 4 * MAX_FULL;
 
 /// What the engine's files say of the log.
-pub(in crate::store) struct Logged {
+pub(crate) struct Logged {
     /// The last entry whose changes are in tables.
-    pub(in crate::store) in_tables: Position,
+    pub(crate) in_tables: Position,
     /// All that is in journals, in the order of writing: an entry takes the place of earlier ones
     /// from its index on.
-    pub(in crate::store) entries: Vec<(Position, Place)>,
+    pub(crate) entries: Vec<(Position, Place)>,
     /// Those of them that the caller has asked for.
-    pub(in crate::store) marked: Vec<Position>,
+    pub(crate) marked: Vec<Position>,
 }
 
 impl DiskEngine {
     /// As [`DiskEngine::open`]. Nothing is applied but what is in tables. `marks` picks entries by
     /// their changes, so that nobody has to read the log again to find them.
-    pub(in crate::store) fn open_copied(
+    pub(crate) fn open_copied(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,
@@ -51,23 +51,23 @@ impl DiskEngine {
     }
 
     /// The last entry of the log.
-    pub(in crate::store) fn last_position(&self) -> Position {
+    pub(crate) fn last_position(&self) -> Position {
         self.shared.log.lock().last()
     }
 
     /// Journals from this one on stay.
-    pub(in crate::store) fn keep_journals(&self, first: u64) {
+    pub(crate) fn keep_journals(&self, first: u64) {
         self.shared.kept_journals.store(first, Ordering::Relaxed);
     }
 
     /// The last entry whose changes are in tables.
-    pub(in crate::store) fn in_tables(&self) -> Result<Position, OpenError> {
+    pub(crate) fn in_tables(&self) -> Result<Position, OpenError> {
         last_in_tables(&self.shared.dir, &self.shared.tables)
     }
 
     /// Writes an entry, in the form of a frame's body. It is on disk after the next
     /// [`super::Engine::sync`], which `syncs` announces.
-    pub(in crate::store) fn log_entry(
+    pub(crate) fn log_entry(
         &self,
         position: Position,
         body: &[u8],
@@ -87,16 +87,12 @@ impl DiskEngine {
     }
 
     /// What an entry of the log holds.
-    pub(in crate::store) fn read_entry(&self, place: Place) -> Result<Bytes, StoreError> {
+    pub(crate) fn read_entry(&self, place: Place) -> Result<Bytes, StoreError> {
         Ok(read_body(&self.shared.dir, place)?)
     }
 
     /// Makes changes that are committed, up to the entry at this position.
-    pub(in crate::store) fn apply(
-        &self,
-        changes: &[Change],
-        position: Position,
-    ) -> Result<(), StoreError> {
+    pub(crate) fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
         let mut log = self.shared.log.lock();
         self.shared.memtable_with_room(&mut log, MAX_FULL_OF_COPY)?.apply(changes);
         log.applied = position;
@@ -104,7 +100,7 @@ impl DiskEngine {
     }
 
     /// Waits while too much is to be written out for more changes.
-    pub(in crate::store) fn wait_for_room(&self) -> Result<(), StoreError> {
+    pub(crate) fn wait_for_room(&self) -> Result<(), StoreError> {
         let mut work = self.shared.work.lock();
         let waits = |work: &mut super::Work| work.stopped.is_none() && !self.is_calm();
         self.shared.changed.wait_while(&mut work, waits);
@@ -113,7 +109,7 @@ impl DiskEngine {
 
     /// Goes on after this entry, with nothing of what was in the log, and brings all that is
     /// applied to tables.
-    pub(in crate::store) fn flush(&self, position: Position) -> Result<(), StoreError> {
+    pub(crate) fn flush(&self, position: Position) -> Result<(), StoreError> {
         let mut log = self.shared.log.lock();
         log.applied = position;
         log.go_on_after(position);
@@ -122,7 +118,7 @@ impl DiskEngine {
     }
 
     /// Tables with all that is applied by now, and perhaps more.
-    pub(in crate::store) fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
+    pub(crate) fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
         if !planted::is(Bug::FillSkipsLastWrites) {
             self.write_all_out()?;
         }
@@ -130,7 +126,7 @@ impl DiskEngine {
     }
 
     /// About how much it holds, at most.
-    pub(in crate::store) fn n_bytes(&self) -> u64 {
+    pub(crate) fn n_bytes(&self) -> u64 {
         let in_memory: u64 =
             self.shared.memtables.read().newest_first().map(|it| it.n_bytes()).sum();
         in_memory + self.shared.tables.n_bytes()

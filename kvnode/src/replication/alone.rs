@@ -6,12 +6,13 @@ use std::time::Duration;
 
 use consensus::{ServerCopy, TICK};
 
+use super::storage::CopyDisk;
 use crate::run_error::RunError;
-use crate::store::{CopyDisk, OpenError, StoreConfig, ends_process};
+use crate::store::{OpenError, StoreConfig, ends_process};
 
 /// Makes the copy in this directory, which is locked, the only one. Unless it `gives_up` the
 /// others, it has to be alone in its group. If not, they may have what is missing here.
-pub(crate) fn end_group(dir: &Path, config: StoreConfig, gives_up: bool) -> Result<(), RunError> {
+pub(super) fn end_group(dir: &Path, config: StoreConfig, gives_up: bool) -> Result<(), RunError> {
     let mut disk = CopyDisk::open(dir, config, &ends_process(dir))?;
     let failed = |error: io::Error| RunError::ended("copy", &error);
     if gives_up {

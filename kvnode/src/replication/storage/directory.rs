@@ -1,13 +1,13 @@
 //! Shell. The directory of a copy as a whole: whose it is, and how it is replaced or removed so
 //! that a crash leaves no half of it.
 
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use shell::clock::{Clock as _, SystemClock};
 
-use super::remembered::{Content, Remembered, Seat};
+use super::remembered::{Content, Remembered};
+use crate::config::Seat;
 use crate::store::OpenError;
 use crate::store::durable_file::{if_there, sync_dir};
 use crate::store::format::{self, ENGINE_DIR};

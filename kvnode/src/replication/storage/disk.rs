@@ -21,7 +21,8 @@ use super::engine::{CopiedEngine, Proposal};
 use super::entries::{Entries, barrier, body_of, entry_of, is_membership_change};
 use super::files::CopyFiles;
 use super::power_cut;
-use super::remembered::{Content, Remembered, Seat};
+use super::remembered::{Content, Remembered};
+use crate::config::Seat;
 use crate::store::durable_file::sync_dir;
 use crate::store::engine::{
     Change, DiskEngine, Engine as _, Logged, Position, Staging, Table, decode_changes,

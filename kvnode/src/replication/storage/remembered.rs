@@ -7,6 +7,7 @@ use consensus::CopyId;
 use serde::{Deserialize, Serialize};
 use shell::rng::{OsRng, Rng as _};
 
+use crate::config::Seat;
 use crate::store::durable_file::{if_there, replace, sync_dir};
 use crate::store::error::OpenError;
 
@@ -26,17 +27,6 @@ pub(super) struct Remembered {
     pub(super) vote: CopyId,
     /// The membership changes up to this index are committed.
     pub(super) committed: u64,
-}
-
-/// Where a copy belongs. Its directory is of no use anywhere else: it would bring other data, or
-/// vote twice.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Seat {
-    /// The random id of all copies with one common log.
-    pub group: u64,
-    /// The name of its host.
-    #[serde(default)]
-    pub host: String,
 }
 
 /// What the store beside it is worth.

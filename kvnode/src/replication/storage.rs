@@ -13,10 +13,11 @@ mod files;
 mod power_cut;
 mod read_watch;
 mod remembered;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use audit::Digest;
 pub(crate) use directory::{Holds, discard as discard_copy, holds};
 pub(crate) use disk::CopyDisk;
 pub(crate) use engine::{CopiedEngine, Proposal};
 pub(crate) use files::CopyFiles;
-pub use remembered::Seat;

@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use shell::clock::SystemClock;
 
-use crate::config::Config;
+use super::storage::{CopyDisk, Holds, holds};
+use super::{alone, storage};
+use crate::config::{Config, Seat};
+use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
-use crate::store::{self, CopyDisk, Holds, OpenError, Seat, Store, ends_process, holds};
-use crate::{alone, control};
+use crate::store::{OpenError, Store, ends_process};
 
 /// Makes this data directory the only member of a new group, with all that it has: as a server of
 /// one copy, as a copy of another group, or nothing. May be repeated.
@@ -30,6 +32,16 @@ pub fn found_group(config: &Config, seat: Seat) -> Result<(), RunError> {
     Ok(CopyDisk::found(&dir, seat, config.store, &ends_process(&dir))?)
 }
 
+/// If this data directory, which is locked, holds the last replica of a group, converts it to an
+/// unreplicated store.
+pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
+    let dir = config.data_dir.join(STORE_DIR);
+    match holds(&dir)? {
+        Holds::Copy(_) => alone::end_group(&dir, config.store, false),
+        Holds::EmptyCopy | Holds::Alone | Holds::Nothing => Ok(()),
+    }
+}
+
 /// Deletes the copy of this group in the data directory. Any other data is renamed instead, to the
 /// path that is given back.
 ///
@@ -43,5 +55,5 @@ pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunE
 }
 
 fn discard(path: PathBuf, group: u64) -> Result<Option<PathBuf>, OpenError> {
-    store::discard_copy(&path, group).map_err(|source| OpenError::Io { path, source })
+    storage::discard_copy(&path, group).map_err(|source| OpenError::Io { path, source })
 }

@@ -8,8 +8,8 @@ use shard_api::{CopyState, Standing};
 use shell::clock::{Clock as _, SystemClock};
 
 use super::peers::Peers;
+use super::storage::CopyDisk;
 use crate::admin::CopyApi;
-use crate::store::CopyDisk;
 
 /// See the module.
 #[derive(Default)]

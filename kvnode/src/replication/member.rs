@@ -23,10 +23,11 @@ use super::fill::Fill;
 use super::links::{Event, Links};
 use super::peers::Peers;
 use super::status::Status;
+use super::storage::{CopiedEngine, CopyDisk, Proposal};
 use super::wire::{Frame, Report};
 use crate::admin::CopyApi;
 use crate::config::CopiesConfig;
-use crate::store::{CopiedEngine, CopyDisk, OnCommit, Proposal};
+use crate::store::OnCommit;
 
 /// Ticks between two looks at the disk, each with a report to the other copies; and two audits.
 const REPORT_TICKS: u64 = 5;

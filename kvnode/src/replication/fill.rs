@@ -10,9 +10,10 @@ use shell::blocking;
 use tokio::time::{Instant, sleep};
 
 use super::links::{Broken, Event, Links, MAX_FILL_SILENCE, next};
+use super::storage::CopiedEngine;
 use super::wire::{Frame, Malformed};
 use crate::admin::CopyApi;
-use crate::store::{CopiedEngine, Piece};
+use crate::store::Piece;
 use crate::transfer::{Link, LinkError};
 
 /// Pieces that are on their way, so that both disks and the network work at the same time.

@@ -14,9 +14,10 @@ use shell::net::{BoundedListener, StreamListener, connect_near};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
+use super::storage::{CopyDisk, CopyFiles};
 use super::wire::{Frame, Malformed, Report};
-use crate::config::{Config, CopiesConfig};
-use crate::store::{CopyDisk, CopyFiles, Seat, Staging, StoreError};
+use crate::config::{Config, CopiesConfig, Seat};
+use crate::store::{Staging, StoreError};
 use crate::transfer::{Link, LinkError};
 
 /// Connections at a time; more would be no copies.

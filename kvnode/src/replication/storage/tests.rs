@@ -1,13 +1,26 @@
 //! The disk of a copy, driven by the library as in a group of one.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use consensus::{
     Entry, EntryType, Log as _, Message, MessageType, ServerCopy, Storage as _, TICK, Trouble,
 };
+use ring::RingRange;
 
 use super::*;
-use crate::store::engine::encode_changes;
+use crate::config::Seat;
+use crate::store::engine::{Change, Engine as _, Table, encode_changes};
+use crate::store::{
+    Durability, HybridClock, Kind, OnFailure, Op, Record, RecordKey, Store, StoreConfig,
+    StoreError, TestClock,
+};
+use crate::tests::former_directory::copy_directory;
+
+type Model = BTreeMap<RecordKey, Record>;
 
 /// Sizes at which a few writes fill a memtable.
 const SMALL: StoreConfig = StoreConfig {
@@ -34,7 +47,7 @@ fn join(dir: &Path) -> CopyDisk {
 }
 
 /// Makes a store the first copy of a group.
-pub(super) fn found(dir: &Path) -> CopyDisk {
+fn found(dir: &Path) -> CopyDisk {
     CopyDisk::found(dir, seat(1, "a"), SMALL, &on_failure()).unwrap();
     open(dir)
 }
@@ -46,8 +59,9 @@ fn alone(dir: &Path) {
 }
 
 fn entry_of(op: &Op) -> Vec<u8> {
-    let (records, mut entry) = (Records::new(Arc::new(MemoryEngine::default())), Vec::new());
-    encode_changes(&records.changes([op]), &mut entry);
+    let (key, record) = (op.key().as_bytes().clone(), op.record().unwrap().clone());
+    let mut entry = Vec::new();
+    encode_changes(&[Change::Put(Table::Records, key, record)], &mut entry);
     entry
 }
 
@@ -72,7 +86,14 @@ fn fill(from: &CopyDisk, dir: &Path) -> CopyDisk {
 }
 
 fn put(n: u32) -> Op {
-    Op::Put(RecordKey::new(format!("key:{n}").as_bytes()), record(1, &"v".repeat(500)))
+    let value = Some(Bytes::from("v".repeat(500)));
+    let record = Record { version: 1, expiry_ms: None, kind: Kind::String, value };
+    Op::Put(RecordKey::new(format!("key:{n}").as_bytes()), record.encode())
+}
+
+fn all(store: &Store) -> Model {
+    let entries = store.scan(RingRange::FULL, None).map(Result::unwrap);
+    entries.map(|(key, record)| (key, Record::decode(record).unwrap())).collect()
 }
 
 /// What the server would see of it.
@@ -165,12 +186,28 @@ fn an_empty_journal_between_others_outlives_each_start() {
     }
 }
 
+#[test]
+fn stores_of_former_formats_lose_nothing_as_replicas() {
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/tests/fixtures");
+    for fixture in ["format_2", "format_3", "format_4"] {
+        let dir = tempfile::tempdir().unwrap();
+        copy_directory(&fixtures.join(fixture), dir.path());
+        // Git keeps no empty directory.
+        if fixture != "format_2" {
+            std::fs::create_dir_all(dir.path().join("engine/4/tables")).unwrap();
+        }
+        let before = all(&Store::open(dir.path(), SMALL).unwrap());
+        found(dir.path()).become_alone().unwrap();
+        assert_eq!(all(&Store::open(dir.path(), SMALL).unwrap()), before, "{fixture}");
+    }
+}
+
 /// Keys 0 to 21, in tables and in the log.
 #[test]
 fn a_copy_of_format_8_opens_whole() {
     let dir = tempfile::tempdir().unwrap();
-    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/store/tests/fixtures/format_8");
-    copy(Path::new(fixture), dir.path());
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/replication/storage/fixtures/format_8");
+    copy_directory(Path::new(fixture), dir.path());
     // Git keeps no empty directory.
     for tree in ["2", "4"] {
         std::fs::create_dir_all(dir.path().join("engine").join(tree).join("tables")).unwrap();

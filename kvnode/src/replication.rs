@@ -4,6 +4,7 @@
 //! To follow after it has led, a copy begins its process again: nothing that it has not committed
 //! is left then (docs/adr/0017-processes-of-copies.md).
 
+mod alone;
 mod fill;
 mod links;
 mod member;
@@ -11,6 +12,7 @@ mod offline;
 mod peers;
 mod roster_file;
 mod status;
+mod storage;
 mod wire;
 
 use std::convert::Infallible;
@@ -29,11 +31,13 @@ use crate::config::{Config, CopiesConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::store::{CopyDisk, OpenError, Store, StoreError, ends_process, fatal};
+use crate::store::{OpenError, Store, StoreError, ends_process, fatal};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};
+pub(crate) use offline::convert_to_unreplicated;
 pub use offline::{discard_copy, found_group};
+use storage::CopyDisk;
 pub(crate) use wire::fuzz as fuzz_frame;
 
 /// Runs one copy, which ends the process itself.

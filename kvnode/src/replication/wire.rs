@@ -10,7 +10,9 @@ use consensus::{CopyId, LastEntry, Message, Trouble};
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
 
-use crate::store::{Digest, Piece, Seat};
+use super::storage::Digest;
+use crate::config::Seat;
+use crate::store::Piece;
 
 const GREETING: u8 = 1;
 const SAID: u8 = 2;
