@@ -108,9 +108,21 @@ impl Failure {
     }
 }
 
-impl<T: Into<Cow<'static, str>>> From<T> for Failure {
-    fn from(text: T) -> Self {
+impl From<&'static str> for Failure {
+    fn from(text: &'static str) -> Self {
         Self::Refused(text.into())
+    }
+}
+
+impl From<String> for Failure {
+    fn from(text: String) -> Self {
+        Self::Refused(text.into())
+    }
+}
+
+impl From<Cow<'static, str>> for Failure {
+    fn from(text: Cow<'static, str>) -> Self {
+        Self::Refused(text)
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use engine::MemoryEngine;
 use handoff::{ClusterId, Incarnation, Server};
 use prometheus_client::registry::Registry;
 use resp::redis::{Facts, Reply};
@@ -21,9 +22,7 @@ use crate::executor::{
     Verdict,
 };
 use crate::metrics::Metrics;
-use crate::store::{
-    Durability, HybridClock, MemoryEngine, Patience, RecordKey, Store, StoreConfig,
-};
+use crate::store::{Durability, HybridClock, Patience, RecordKey, Store, StoreConfig};
 use crate::transfer::{LENGTH_BYTES, ToTarget};
 
 /// A server of the ring owns about as many ranges.

@@ -20,6 +20,7 @@ use std::os::unix::process::CommandExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::{ends_process, fatal};
 use shell::clock::SystemClock;
 use shell::exit;
 use shell::net::StreamListener;
@@ -31,7 +32,7 @@ use crate::config::{Config, CopiesConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::store::{OpenError, Store, StoreError, ends_process, fatal};
+use crate::store::{OpenError, Store, StoreError};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::Engine;
 use handoff::Decisions;
 use handoff::invariants::{Records, Stored};
 use ring::{RangeSet, RingRange};
@@ -20,7 +21,7 @@ use crate::control;
 use crate::executor::PublishedView;
 use crate::ownership::read_decisions;
 use crate::run_error::RunError;
-use crate::store::{Durability, Engine, Record, Store, StoreConfig, StoreError};
+use crate::store::{Durability, Record, Store, StoreConfig, StoreError};
 
 /// Between two looks of a store at what is to be committed and synced, at most.
 const MAX_STEP_US: u64 = 3_000;

@@ -7,16 +7,10 @@
 mod apply;
 mod clock;
 mod commit_queue;
-mod config;
 mod count;
 mod delete;
 mod disk_watch;
-pub(crate) mod durable_file;
-pub(crate) mod engine;
-pub(crate) mod error;
-pub(crate) mod format;
 mod group_commit;
-pub(crate) mod lease;
 mod meta;
 mod op;
 mod pipeline;
@@ -36,39 +30,29 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 
 use bytes::Bytes;
+use engine::format::{self, Use};
+use engine::{DiskEngine, Engine, OnFailure, ends_process, fatal};
 use ring::RingRange;
 
-pub use config::{Durability, StoreConfig};
-pub use engine::{Engine, MemoryEngine, OnCommit};
-pub use lease::Lease;
+pub use engine::{Durability, OpenError, StoreConfig, StoreError};
 pub use record::{Kind, Record, RecordKey};
 
 pub(crate) use clock::{HybridClock, unix_ms_of};
 pub(crate) use delete::Trimmed;
-pub(crate) use durable_file::{if_there, replace as replace_file};
-pub(crate) use engine::{Piece, Staging};
-pub(crate) use error::{OpenError, StoreError, fatal};
 pub(crate) use meta::Fact;
 pub(crate) use op::Op;
 pub(crate) use pipeline::Patience;
 pub(crate) use record::{MAX_KEY_BYTES, RecordHead};
 pub(crate) use sweep::{Due, Sweeper};
 #[cfg(test)]
-pub(crate) use tests::{FaultyEngine, TestClock};
+pub(crate) use tests::TestClock;
 pub(crate) use writer::Writer;
 
-use engine::DiskEngine;
-#[cfg(test)]
-use engine::Table;
-use format::Use;
 use pipeline::Pipeline;
 use record::key_range;
 
 /// The number of a batch of writes; batches are committed in order. 0 is before the first one.
 pub(crate) type BatchNo = u64;
-
-/// What to do when committing or syncing failed in the background.
-pub(crate) type OnFailure = Arc<dyn Fn(&StoreError) + Send + Sync>;
 
 /// The records on disk. Cheap to clone; the last clone that goes brings everything to disk. How
 /// that is done and waited for is up to the [`Pipeline`].
@@ -177,15 +161,6 @@ impl Drop for Inner {
             let _ = committer.join();
         }
     }
-}
-
-/// For a store in this directory.
-pub(crate) fn ends_process(dir: &Path) -> OnFailure {
-    let dir = dir.to_owned();
-    Arc::new(move |error| {
-        tracing::error!(store = %dir.display(), "a store has failed");
-        fatal(error)
-    })
 }
 
 fn decode(key: &RecordKey, bytes: Bytes) -> Result<Record, StoreError> {

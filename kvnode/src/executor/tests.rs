@@ -14,6 +14,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ::handoff::{ClusterId, HandoffId, Incarnation, Server};
+use engine::{FaultyEngine, Lease};
 use prometheus_client::registry::Registry;
 use resp::Command;
 use resp::redis::Facts;
@@ -25,7 +26,7 @@ use tokio::sync::oneshot;
 
 use super::*;
 use crate::command::show;
-use crate::store::{Durability, FaultyEngine, Lease, Record, Store, StoreConfig, TestClock};
+use crate::store::{Durability, Record, Store, StoreConfig, TestClock};
 
 const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {
@@ -118,7 +119,7 @@ impl Bench {
 
     /// See [`FaultyEngine::damage`].
     pub(crate) fn damage(&self, key: &[u8], record: &'static [u8]) {
-        self.engine.damage(key, record);
+        self.engine.damage(RecordKey::new(key).as_bytes(), record).unwrap();
     }
 
     pub(crate) fn reply(&mut self, line: &str) -> Reply {

@@ -4,13 +4,14 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use engine::Lease;
 use resp::commands::Id;
 use ring::RingRange;
 use shard_api::router_protocol::Refusal;
 
 use super::CaptureQueue;
 use crate::command::{Failure, Reply};
-use crate::store::{BatchNo, Lease};
+use crate::store::BatchNo;
 
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range wait for a handoff to keep up; the \
     command was not applied";

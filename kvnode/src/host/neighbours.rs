@@ -7,13 +7,12 @@ use std::path::PathBuf;
 
 use crd::api::{ClusterName, LazyClient, server_pods};
 use crd::names::{NODE_HTTP_PORT, Names};
+use engine::durable_file::replace;
 use futures_util::StreamExt as _;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::runtime::{WatchStreamExt as _, reflector, watcher};
 use shard_api::HostWatch;
-
-use crate::store::replace_file;
 
 const FILE: &str = "neighbours.json";
 
@@ -43,7 +42,7 @@ pub(super) async fn follow(
             hosts.follow(&found);
             known.clone_from(&found);
             let path = dir.join(FILE);
-            let keep = move || replace_file(&path, &serde_json::to_vec(&found)?);
+            let keep = move || replace(&path, &serde_json::to_vec(&found)?);
             if let Ok(Err(error)) = shell::blocking::run(keep).await {
                 tracing::warn!(%error, "the addresses of the other pods are not kept");
             }

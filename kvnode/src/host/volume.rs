@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use engine::durable_file::{if_there, replace};
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
 
@@ -15,7 +16,7 @@ use crate::control::STORE_DIR;
 use crate::ownership::VolumeError;
 use crate::replication::{discard_copy, found_group};
 use crate::run_error::RunError;
-use crate::store::{OpenError, if_there, replace_file};
+use crate::store::OpenError;
 use crate::unreplicated;
 
 const FILE: &str = "host.json";
@@ -88,7 +89,7 @@ impl Volume {
         let (cluster, host, path) = (self.0.cluster, self.0.name.clone(), self.file());
         let file = HostFile { format: FORMAT, cluster, host, copies: copies.clone() };
         let json = serde_json::to_string_pretty(&file).map_err(io::Error::from);
-        json.and_then(|json| replace_file(&path, ring::seal(&json).as_bytes())).map_err(at(&path))
+        json.and_then(|json| replace(&path, ring::seal(&json).as_bytes())).map_err(at(&path))
     }
 
     /// Makes it the volume of a server with one copy.

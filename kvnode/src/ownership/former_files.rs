@@ -10,11 +10,12 @@
 use std::fs;
 use std::path::Path;
 
+use engine::durable_file::if_there;
 use handoff::Decisions;
 use serde::Deserialize;
 
 use super::volume::VolumeError;
-use crate::store::{Fact, Store, if_there};
+use crate::store::{Fact, Store};
 
 const FILES: [&str; 2] = ["decisions.a", "decisions.b"];
 const FORMAT: u8 = 1;

@@ -5,10 +5,11 @@ use std::path::Path;
 use std::time::Duration;
 
 use consensus::{ServerCopy, TICK};
+use engine::ends_process;
 
 use super::storage::CopyDisk;
 use crate::run_error::RunError;
-use crate::store::{OpenError, StoreConfig, ends_process};
+use crate::store::{OpenError, StoreConfig};
 
 /// Makes the copy in this directory, which is locked, the only one. Unless it `gives_up` the
 /// others, it has to be alone in its group. If not, they may have what is missing here.

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::Message;
+use engine::Piece;
 use shell::blocking;
 use tokio::time::{Instant, sleep};
 
@@ -13,7 +14,6 @@ use super::links::{Broken, Event, Links, MAX_FILL_SILENCE, next};
 use super::storage::CopiedEngine;
 use super::wire::{Frame, Malformed};
 use crate::admin::CopyApi;
-use crate::store::Piece;
 use crate::transfer::{Link, LinkError};
 
 /// Pieces that are on their way, so that both disks and the network work at the same time.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use consensus::{CopyId, Message, MessageType};
+use engine::Staging;
 use parking_lot::Mutex;
 use shard_api::{Access, Secret};
 use shell::blocking::{self, Interrupted};
@@ -17,7 +18,7 @@ use tokio::time::timeout;
 use super::storage::{CopyDisk, CopyFiles};
 use super::wire::{Frame, Malformed, Report};
 use crate::config::{Config, CopiesConfig, Seat};
-use crate::store::{Staging, StoreError};
+use crate::store::StoreError;
 use crate::transfer::{Link, LinkError};
 
 /// Connections at a time; more would be no copies.

@@ -14,6 +14,7 @@ use consensus::{
     CopyId, Entry, Message, MessageType, Proposals, Resignation, ServerCopy, StartError, TICK,
     Trouble, is_spare, resignation, successor,
 };
+use engine::OnCommit;
 use shell::clock::since_boot;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -27,7 +28,6 @@ use super::storage::{CopiedEngine, CopyDisk, Proposal};
 use super::wire::{Frame, Report};
 use crate::admin::CopyApi;
 use crate::config::CopiesConfig;
-use crate::store::OnCommit;
 
 /// Ticks between two looks at the disk, each with a report to the other copies; and two audits.
 const REPORT_TICKS: u64 = 5;

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use engine::ends_process;
 use shell::clock::SystemClock;
 
 use super::storage::{CopyDisk, Holds, holds};
@@ -11,7 +12,7 @@ use crate::config::{Config, Seat};
 use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
-use crate::store::{OpenError, Store, ends_process};
+use crate::store::{OpenError, Store};
 
 /// Makes this data directory the only member of a new group, with all that it has: as a server of
 /// one copy, as a copy of another group, or nothing. May be repeated.

@@ -3,10 +3,9 @@
 
 use std::path::{Path, PathBuf};
 
+use engine::durable_file::replace;
 use shard_api::Roster;
 use tokio::sync::watch;
-
-use crate::store::replace_file;
 
 const FILE: &str = "addresses.json";
 
@@ -24,7 +23,7 @@ pub(super) async fn keep(dir: PathBuf, mut roster: watch::Receiver<Roster>) {
             if load(&dir).addresses == addresses {
                 return Ok(());
             }
-            replace_file(&dir.join(FILE), &serde_json::to_vec(&addresses)?)
+            replace(&dir.join(FILE), &serde_json::to_vec(&addresses)?)
         });
         if let Ok(Err(error)) = written.await {
             tracing::warn!(%error, "the addresses of the other copies are not kept");

@@ -7,9 +7,9 @@
 mod audit;
 mod directory;
 mod disk;
-mod engine;
 mod entries;
 mod files;
+mod leader;
 mod power_cut;
 mod read_watch;
 mod remembered;
@@ -19,5 +19,5 @@ mod tests;
 pub(crate) use audit::Digest;
 pub(crate) use directory::{Holds, discard as discard_copy, holds};
 pub(crate) use disk::CopyDisk;
-pub(crate) use engine::{CopiedEngine, Proposal};
 pub(crate) use files::CopyFiles;
+pub(crate) use leader::{CopiedEngine, Proposal};

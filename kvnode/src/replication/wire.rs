@@ -7,12 +7,12 @@
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use consensus::{CopyId, LastEntry, Message, Trouble};
+use engine::Piece;
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
 
 use super::storage::Digest;
 use crate::config::Seat;
-use crate::store::Piece;
 
 const GREETING: u8 = 1;
 const SAID: u8 = 2;

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use ::handoff::ClusterId;
 use bytes::BytesMut;
+use engine::FaultyEngine;
 use resp::{Command, Limits, ReplyDecoder, Value};
 use ring::RingRange;
 use shell::clock::SystemClock;
@@ -27,7 +28,7 @@ use crate::control::{self, Opened};
 use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
 use crate::metrics::Metrics;
 use crate::ownership::RingSource;
-use crate::store::{FaultyEngine, RecordKey, Store};
+use crate::store::{RecordKey, Store};
 
 /// The data thread of a server, over a store in memory.
 struct Harness {

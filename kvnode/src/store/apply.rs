@@ -6,9 +6,9 @@ use std::ops::Bound;
 use std::thread;
 
 use bytes::Bytes;
+use engine::{Change, Table};
 use planted::Bug;
 
-use super::engine::{Change, Table};
 use super::meta::note_key;
 use super::record::RecordHead;
 use super::records::Records;

@@ -12,11 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
+use engine::durable_file::if_there;
+use engine::{OpenError, StoreError, fatal};
 use parking_lot::Mutex;
 use shell::clock::Clock;
 
-use super::durable_file::if_there;
-use super::error::{OpenError, StoreError, fatal};
 use super::wall_time::{STEP_MS, WallTime};
 use super::{Fact, Store};
 

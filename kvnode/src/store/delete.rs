@@ -3,10 +3,10 @@
 
 use std::thread;
 
+use engine::{Change, Table};
 use handoff::TrimKind;
 use ring::{RangeSet, RingRange};
 
-use super::engine::{Change, Table};
 use super::record::RecordHead;
 use super::sweep::index_entry;
 use super::{Op, RecordKey, Store, StoreError};

@@ -4,10 +4,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use engine::Engine;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::{Engine, StoreError};
+use super::StoreError;
 
 /// How old the last look at the free space may be.
 const MAX_LOOK_AGE: Duration = Duration::from_millis(250);

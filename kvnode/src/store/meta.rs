@@ -1,8 +1,8 @@
 //! Shell. What the store keeps beside the records: facts about its server, and notes of handoffs.
 
 use bytes::Bytes;
+use engine::{Change, Table};
 
-use super::engine::{Change, Table};
 use super::{Store, StoreError};
 
 /// In front of the names of notes, among the other values about the store.

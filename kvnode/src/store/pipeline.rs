@@ -10,18 +10,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use engine::{Change, Durability, Engine, Lease, OnFailure, ReadFailures, StoreConfig, StoreError};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use planted::Bug;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use super::BatchNo;
 use super::commit_queue::{Commit, Queue, Sealed};
 use super::disk_watch::DiskWatch;
-use super::engine::{Change, Engine, ReadFailures};
-use super::error::StoreError;
-use super::lease::Lease;
 use super::records::Records;
-use super::{BatchNo, Durability, OnFailure, StoreConfig};
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);

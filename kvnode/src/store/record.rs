@@ -8,6 +8,7 @@ use std::fmt;
 use std::ops::Bound;
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
+use engine::StoreError;
 use ring::{KeyHash, Point, RingRange, database_of};
 
 /// The longest key: what the engine takes (65,535) less the point.
@@ -142,6 +143,12 @@ pub enum RecordError {
     /// Flags that do not exist, or exclude each other or the value.
     #[error("a record has impossible flags {0:#04x}")]
     Flags(u8),
+}
+
+impl From<RecordError> for StoreError {
+    fn from(error: RecordError) -> Self {
+        Self::Corrupt(error.to_string())
+    }
 }
 
 /// What stands in front of a record's value.

@@ -11,8 +11,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
+use engine::{Change, Engine, Scan, Table};
 
-use super::engine::{Change, Engine, Scan, Table};
 use super::record::RecordHead;
 use super::sweep::index_entry;
 use super::{Op, StoreError};

@@ -9,9 +9,9 @@ use std::ops::Bound;
 use std::time::Duration;
 
 use bytes::{BufMut, Bytes, BytesMut};
+use engine::{Change, Table};
 use tokio::time::Instant;
 
-use super::engine::{Change, Table};
 use super::record::RecordHead;
 use super::{RecordKey, Store, StoreError};
 

@@ -2,7 +2,6 @@
 
 mod clock;
 mod crash;
-mod faulty_engine;
 mod former_formats;
 mod heads;
 mod model;
@@ -15,16 +14,15 @@ mod sweep;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
+use engine::{Change, FaultyEngine, Table};
 use handoff::TrimKind;
 use ring::{Point, RangeSet};
 use tokio::sync::watch;
 
 use super::apply::Applied;
-use super::engine::Change;
 use super::sweep::Due;
 use super::*;
 pub(crate) use clock::TestClock;
-pub(crate) use faulty_engine::FaultyEngine;
 
 type Model = BTreeMap<RecordKey, Record>;
 

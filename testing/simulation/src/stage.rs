@@ -2,23 +2,23 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr};
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
-use std::sync::Arc;
+use std::rc::{Rc};
+use std::sync::{Arc};
 
-use anyhow::Context as _;
-use handoff::ClusterId;
-use kvnode::simulated::Probe;
-use kvnode::store::MemoryEngine;
-use rebalance::Coordinator;
+use anyhow::{Context as _};
+use handoff::{ClusterId};
+use kvnode::simulated::{Probe};
+use engine::{MemoryEngine};
+use rebalance::{Coordinator};
 use ring::{RangeSet, RingDocument};
-use shard_api::ServerAddresses;
-use tokio::sync::watch;
+use shard_api::{ServerAddresses};
+use tokio::sync::{watch};
 
-use crate::history::History;
-use crate::plan::Plan;
-use crate::trace::Trace;
+use crate::history::{History};
+use crate::plan::{Plan};
+use crate::trace::{Trace};
 
 /// The one cluster of a world.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);

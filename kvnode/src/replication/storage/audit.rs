@@ -3,10 +3,10 @@
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
+use engine::{Change, Engine, Table, encode_changes};
 use serde::{Deserialize, Serialize};
 
 use crate::store::StoreError;
-use crate::store::engine::{Change, Engine, Table, encode_changes};
 
 /// In [`Table::Meta`], in entries alone. The value is the upper halves of the first and the last
 /// point, big-endian.

@@ -4,13 +4,13 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use engine::durable_file::{if_there, sync_dir};
+use engine::format::{self, ENGINE_DIR};
 use shell::clock::{Clock as _, SystemClock};
 
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
 use crate::store::OpenError;
-use crate::store::durable_file::{if_there, sync_dir};
-use crate::store::format::{self, ENGINE_DIR};
 
 /// Holds files of other copies while they arrive.
 pub(super) const INCOMING_DIR: &str = "incoming";

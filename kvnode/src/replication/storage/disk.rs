@@ -11,26 +11,25 @@ use consensus::{
     ConfState, CopyId, Entry, EntryType, GetEntriesContext, HardState, Log, RaftError, RaftResult,
     RaftState, Snapshot, Storage, StorageError, Trouble,
 };
+use engine::durable_file::sync_dir;
+use engine::format::{self, ENGINE_DIR, Use};
+use engine::{
+    Change, DiskEngine, Engine as _, Logged, OnFailure, Position, Staging, Table, decode_changes,
+    fatal, is_no_space, require_tables,
+};
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{self, AUDIT_KEY, Digest};
 use super::directory::{self, Holds, INCOMING_DIR, NEXT_ENGINE_DIR, holds};
-use super::engine::{CopiedEngine, Proposal};
 use super::entries::{Entries, barrier, body_of, entry_of, is_membership_change};
 use super::files::CopyFiles;
+use super::leader::{CopiedEngine, Proposal};
 use super::power_cut;
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
-use crate::store::durable_file::sync_dir;
-use crate::store::engine::{
-    Change, DiskEngine, Engine as _, Logged, Position, Staging, Table, decode_changes,
-    require_tables,
-};
-use crate::store::error::is_no_space;
-use crate::store::format::{self, ENGINE_DIR, Use};
-use crate::store::{Durability, OnFailure, OpenError, StoreConfig, StoreError, fatal};
+use crate::store::{Durability, OpenError, StoreConfig, StoreError};
 
 /// In [`Table::Meta`]: the members of the group.
 const MEMBERS_KEY: &[u8] = b"members";

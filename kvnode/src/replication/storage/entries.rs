@@ -3,8 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use consensus::{Entry, EntryType};
-
-use crate::store::engine::{Change, Place, Position, Table, decode_changes, encode_changes};
+use engine::{Change, Place, Position, Table, decode_changes, encode_changes};
 
 /// Entries of so many bytes are kept in memory, for copies that are almost up to date.
 const MAX_RECENT_BYTES: usize = 4 << 20;

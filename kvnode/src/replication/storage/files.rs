@@ -4,10 +4,10 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use engine::{Checkpoint, DiskEngine, Engine as _, Piece, Staging};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::store::StoreError;
-use crate::store::engine::{Checkpoint, DiskEngine, Engine as _, Piece, Staging};
 
 /// See the module. All but [`CopyFiles::n_bytes`] waits for the disk.
 #[derive(Clone)]

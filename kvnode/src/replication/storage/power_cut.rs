@@ -4,8 +4,9 @@
 use std::path::Path;
 use std::{fs, io};
 
+use engine::durable_file::{if_there, replace};
+
 use crate::store::Durability;
-use crate::store::durable_file::{if_there, replace};
 
 const FILE: &str = "UNSYNCED";
 /// Differs after each start of a machine. Where the system lacks it, a power cut goes unnoticed.

@@ -4,12 +4,12 @@
 use std::path::Path;
 
 use consensus::CopyId;
+use engine::OpenError;
+use engine::durable_file::{if_there, replace, sync_dir};
 use serde::{Deserialize, Serialize};
 use shell::rng::{OsRng, Rng as _};
 
 use crate::config::Seat;
-use crate::store::durable_file::{if_there, replace, sync_dir};
-use crate::store::error::OpenError;
 
 const FILE: &str = "copy.json";
 const FORMAT: u32 = 1;

@@ -9,14 +9,13 @@ use bytes::Bytes;
 use consensus::{
     Entry, EntryType, Log as _, Message, MessageType, ServerCopy, Storage as _, TICK, Trouble,
 };
+use engine::{Change, Engine as _, OnFailure, Table, encode_changes};
 use ring::RingRange;
 
 use super::*;
 use crate::config::Seat;
-use crate::store::engine::{Change, Engine as _, Table, encode_changes};
 use crate::store::{
-    Durability, HybridClock, Kind, OnFailure, Op, Record, RecordKey, Store, StoreConfig,
-    StoreError, TestClock,
+    Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError, TestClock,
 };
 use crate::tests::former_directory::copy_directory;
 

@@ -1,10 +1,10 @@
-use crate::store::Kind;
 use std::sync::Arc;
 
+use engine::FaultyEngine;
 use ring::RingRange;
 
 use super::*;
-use crate::store::{Durability, FaultyEngine, Op, Record, StoreConfig};
+use crate::store::{Durability, Kind, Op, Record, StoreConfig};
 
 const VERSION: Version = 7;
 

@@ -1,0 +1,178 @@
+//! Shell. The tables of an engine at one moment, as files: read piece by piece here, and written
+//! elsewhere as the directory of another engine. Tables never change once written.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Write as _};
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+use lsm_tree::AbstractTree as _;
+use lsm_tree::checksum::ChecksummedWriter;
+use lsm_tree::file::TABLES_FOLDER;
+
+use super::Table;
+use super::table_list::Tree;
+use super::tree_files::{CURRENT_FILE, TreeFiles, require_tables};
+use crate::StoreError;
+use crate::durable_file::sync_dir;
+
+const PIECE_BYTES: u64 = 1 << 20;
+
+/// The next bytes of a file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Piece {
+    /// Within the engine's directory.
+    pub path: String,
+    /// The next bytes of that file.
+    pub bytes: Bytes,
+}
+
+/// What is still to be read. No compaction removes a table that is here.
+pub struct Checkpoint {
+    /// Of all tables, read or not.
+    pub n_bytes: u64,
+    /// The lists of tables, which do change on disk.
+    lists: Vec<Piece>,
+    tables: Vec<(String, lsm_tree::Table)>,
+    /// The last of them, and the checksum of what was read of it.
+    reading: Option<(File, ChecksummedWriter<io::Sink>)>,
+}
+
+impl Checkpoint {
+    /// Nobody may be writing tables.
+    pub(crate) fn of<'a>(trees: impl Iterator<Item = (Table, &'a Tree)>) -> io::Result<Self> {
+        let (mut lists, mut tables) = (Vec::new(), Vec::new());
+        for (table, tree) in trees {
+            let (dir, list) = (table.dir(), tree.lsm.current_version());
+            for name in [CURRENT_FILE.to_owned(), format!("v{}", list.id())] {
+                let bytes = fs::read(tree.path().join(&name))?.into();
+                lists.push(Piece { path: format!("{dir}/{name}"), bytes });
+            }
+            let path = |table: &lsm_tree::Table| format!("{dir}/{TABLES_FOLDER}/{}", table.id());
+            tables.extend(list.iter_tables().map(|table| (path(table), table.clone())));
+        }
+        let n_bytes = tables.iter().map(|(_, table)| table.metadata.file_size).sum();
+        Ok(Self { n_bytes, lists, tables, reading: None })
+    }
+
+    /// `None` after the last one. A damaged table is an error, so that damage does not spread.
+    pub fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
+        while let Some((path, table)) = self.tables.last() {
+            let bytes = read_on(table, &mut self.reading).map_err(|error| {
+                StoreError::Unreadable { path: table.path.to_path_buf(), detail: error.to_string() }
+            })?;
+            if !bytes.is_empty() {
+                return Ok(Some(Piece { path: path.clone(), bytes: bytes.into() }));
+            }
+            self.tables.pop();
+        }
+        Ok(self.lists.pop())
+    }
+}
+
+/// The next bytes of a table; none at its end.
+fn read_on(
+    table: &lsm_tree::Table,
+    reading: &mut Option<(File, ChecksummedWriter<io::Sink>)>,
+) -> io::Result<Vec<u8>> {
+    let (file, mut sum) = match reading.take() {
+        Some(reading) => reading,
+        None => (File::open(&*table.path)?, ChecksummedWriter::new(io::sink())),
+    };
+    let mut bytes = Vec::with_capacity(PIECE_BYTES as usize);
+    if (&file).take(PIECE_BYTES).read_to_end(&mut bytes)? > 0 {
+        sum.write_all(&bytes)?;
+        *reading = Some((file, sum));
+    } else if sum.checksum() != table.checksum() {
+        return Err(io::Error::other("it is not as it was written"));
+    }
+    Ok(bytes)
+}
+
+/// Where the pieces of a checkpoint go. Removed when it is dropped.
+pub struct Staging {
+    dir: PathBuf,
+    writing: Option<(String, File)>,
+}
+
+impl Staging {
+    /// Prepares to receive a checkpoint in this directory.
+    pub fn new(dir: PathBuf) -> io::Result<Self> {
+        for table in Table::ALL {
+            fs::create_dir_all(dir.join(table.dir()).join(TABLES_FOLDER))?;
+        }
+        Ok(Self { dir, writing: None })
+    }
+
+    /// Takes the next piece. Each file is synced before the next one, so that the fsync of a
+    /// commit on this disk never waits for more than that.
+    pub fn add(&mut self, piece: Piece) -> io::Result<()> {
+        if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != piece.path) {
+            file.sync_all()?;
+        }
+        let mut file = match self.writing.take() {
+            Some((_, file)) => file,
+            None if is_of_a_tree(&piece.path) => File::create_new(self.dir.join(&piece.path))?,
+            None => return Err(io::Error::other("a file that no store has")),
+        };
+        file.write_all(&piece.bytes)?;
+        self.writing = Some((piece.path, file));
+        Ok(())
+    }
+
+    /// Checks that no file is missing or cut short, and brings all to disk.
+    pub fn finish(&mut self) -> io::Result<()> {
+        self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
+        require_tables(&self.dir, &Table::ALL).map_err(io::Error::other)?;
+        for tree in Table::ALL.map(|table| self.dir.join(table.dir())) {
+            TreeFiles::check(&tree).map_err(io::Error::other)?;
+            sync_dir(&tree.join(TABLES_FOLDER))?;
+            sync_dir(&tree)?;
+        }
+        sync_dir(&self.dir)
+    }
+
+    /// Keeps it, under this name.
+    pub fn keep_as(self, path: &Path) -> io::Result<()> {
+        fs::rename(&self.dir, path)
+    }
+}
+
+impl Drop for Staging {
+    fn drop(&mut self) {
+        // What is left goes at the next start.
+        let _ = fs::remove_dir_all(&self.dir);
+    }
+}
+
+/// Paths come from another process.
+fn is_of_a_tree(path: &str) -> bool {
+    let Some((tree, name)) = path.split_once('/') else { return false };
+    let number = match name.split_once('/') {
+        Some((folder, number)) => (folder == TABLES_FOLDER).then_some(number),
+        None => name.strip_prefix('v'),
+    };
+    Table::ALL.iter().any(|table| table.dir() == tree)
+        && (name == CURRENT_FILE || number.is_some_and(|number| number.parse::<u64>().is_ok()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_files_of_whole_trees_are_taken() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut staging = Staging::new(dir.path().join("new")).unwrap();
+        let mut add = |path: &str| staging.add(Piece { path: path.into(), bytes: "x".into() });
+        for path in ["1/current", "4/v7", "2/tables/19", "2/tables/19"] {
+            add(path).unwrap();
+        }
+        for path in ["", "../v1", "1/../../x", "1/tables/../v1", "5/current", "1/v", "1/current"] {
+            assert!(add(path).is_err(), "{path}");
+        }
+        assert!(staging.finish().is_err());
+        drop(staging);
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+}

@@ -1,0 +1,429 @@
+//! Shell. The engine on disk: journals, memtables, and sorted tables.
+//!
+//! A commit goes to the newest journal, then into its memtable. Where that is full the next one
+//! begins, and a thread writes it out as tables, after which its journal goes; another thread
+//! compacts tables. A commit waits for them only where they are far behind. Lock order: `log`,
+//! `last_sync`, `work`, `memtables`.
+
+mod collector;
+mod compaction;
+mod copied;
+mod space;
+
+use std::collections::VecDeque;
+use std::fs::{File, TryLockError};
+use std::io;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::thread::JoinHandle;
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, RwLock};
+use tokio::time::Instant;
+
+use super::frame::Position;
+use super::journal::{Log, numbers, path_of};
+use super::last_sync::LastSync;
+use super::memtable::{Key, Memtable, POSITION_KEY};
+use super::merge::{Source, merge};
+use super::read_failures::ReadFailures;
+use super::recovery::{Recovered, recover};
+use super::reserve::Reserve;
+use super::tables::Tables;
+use super::{Change, Engine, Scan, Table};
+use crate::durable_file::sync_dir;
+use crate::{OnFailure, OpenError, StoreConfig, StoreError};
+pub use copied::Logged;
+
+/// How many full memtables may wait to be written out before commits wait for them.
+const MAX_FULL: usize = 4;
+const LOCK_FILE: &str = "LOCK";
+
+/// The engine on disk: a write-ahead log, memtables, and sorted tables.
+pub struct DiskEngine {
+    pub(super) shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+    /// Holds the lock on the directory.
+    _lock: File,
+}
+
+pub(super) struct Shared {
+    dir: PathBuf,
+    config: StoreConfig,
+    /// Locked by whoever commits.
+    log: Mutex<Log>,
+    last_sync: Mutex<LastSync>,
+    /// Journals from this one on stay, whatever tables hold.
+    kept_journals: AtomicU64,
+    /// Held while journals are removed.
+    removing: Mutex<()>,
+    memtables: RwLock<Memtables>,
+    tables: Tables,
+    reserve: Reserve,
+    work: Mutex<Work>,
+    /// Something changed that a thread or a commit may wait for.
+    changed: Condvar,
+    read_failures: ReadFailures,
+}
+
+struct Memtables {
+    active: Arc<Memtable>,
+    /// Full ones, from the newest to the oldest.
+    full: VecDeque<Arc<Memtable>>,
+}
+
+#[derive(Debug, Default)]
+struct Work {
+    /// Why nothing is committed from now on, and threads end.
+    stopped: Option<String>,
+    /// Tables were written since the compactor looked.
+    is_uncompacted: bool,
+    /// The volume is full: what was deleted or overwritten is to leave it.
+    is_full: bool,
+    /// When deletions were last brought to the tables for that.
+    flushed_at: Option<Instant>,
+    /// When commits last filled a memtable.
+    filled_at: Option<Instant>,
+    /// New tables cannot even be merged with each other.
+    is_unmerged: bool,
+}
+
+impl DiskEngine {
+    /// Opens or creates the engine's files in a directory of their own. A thread that fails tells
+    /// it at once, also while the engine is closed.
+    pub fn open(
+        dir: &Path,
+        config: StoreConfig,
+        on_failure: &OnFailure,
+    ) -> Result<Self, OpenError> {
+        Self::without_threads(dir, config)?.with_threads(on_failure)
+    }
+
+    fn with_threads(mut self, on_failure: &OnFailure) -> Result<Self, OpenError> {
+        let dir = self.shared.dir.clone();
+        let io_error = |error| OpenError::from_io(&dir, error);
+        self.start("write-out", Shared::write_out, on_failure).map_err(io_error)?;
+        self.start("compactor", Shared::compact, on_failure).map_err(io_error)?;
+        Ok(self)
+    }
+
+    /// Nothing is written out or compacted.
+    pub(super) fn without_threads(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
+        Self::recovered(dir, config, recover)
+    }
+
+    /// `recover` is given what tables hold, and what was on disk once.
+    fn recovered(
+        dir: &Path,
+        config: StoreConfig,
+        recover: impl FnOnce(&Path, Position, Position) -> Result<Recovered, OpenError>,
+    ) -> Result<Self, OpenError> {
+        let io_error = |error| OpenError::from_io(dir, error);
+        std::fs::create_dir_all(dir).map_err(io_error)?;
+        let lock = lock_dir(dir)?;
+        // First, as all that follows may need what it gives up.
+        let reserve = Reserve::open(dir, config.disk_reserve_bytes).map_err(io_error)?;
+        let tables = Tables::open(dir, config)?;
+        let last_sync = LastSync::open(dir).map_err(io_error)?;
+        let recovered = recover(dir, last_in_tables(dir, &tables)?, last_sync.last())?;
+        let (next, before, last) = (recovered.next, recovered.before, recovered.last);
+        let log = sync_dir(dir).and_then(|()| Log::begin(dir, next, before, last));
+        let log = log.map_err(io_error)?;
+        let memtables = Memtables {
+            active: Arc::new(Memtable::new(recovered.next)),
+            full: recovered.memtables.into_iter().rev().map(Arc::new).collect(),
+        };
+        let shared = Arc::new(Shared {
+            dir: dir.to_owned(),
+            config,
+            log: Mutex::new(log),
+            last_sync: Mutex::new(last_sync),
+            kept_journals: AtomicU64::new(u64::MAX),
+            removing: Mutex::new(()),
+            memtables: RwLock::new(memtables),
+            tables,
+            reserve,
+            // An earlier process may have left many tables to compact.
+            work: Mutex::new(Work { is_uncompacted: true, ..Work::default() }),
+            changed: Condvar::new(),
+            read_failures: ReadFailures::default(),
+        });
+        Ok(Self { shared, threads: Vec::new(), _lock: lock })
+    }
+
+    fn start(
+        &mut self,
+        name: &str,
+        work: fn(&Shared) -> Result<(), StoreError>,
+        on_failure: &OnFailure,
+    ) -> io::Result<()> {
+        let (shared, on_failure) = (Arc::clone(&self.shared), Arc::clone(on_failure));
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
+            if let Err(error) = work(&shared) {
+                on_failure(&shared.fail(&error));
+            }
+        });
+        self.threads.push(thread?);
+        Ok(())
+    }
+}
+
+impl Drop for DiskEngine {
+    fn drop(&mut self) {
+        // Nobody is left to be told; what was acknowledged as synced is on disk already.
+        if let Err(error) = self.sync() {
+            tracing::warn!(%error, "the store was not synced at its end");
+        }
+        self.shared.tell(|work| work.stopped = Some("it was closed".to_owned()));
+        for thread in self.threads.drain(..) {
+            // A panic there has been told.
+            let _ = thread.join();
+        }
+    }
+}
+
+impl Engine for DiskEngine {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        let (shared, wanted) = (&self.shared, Key::new(key));
+        let memtables = shared.memtables.read();
+        let newest = memtables.newest_first().find_map(|memtable| memtable.get(table, &wanted));
+        drop(memtables);
+        newest
+            .map_or_else(|| shared.tables.get(table, key), Ok)
+            .inspect_err(|error| shared.read_failures.note(error))
+    }
+
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        // Memtables first: one that is written out meanwhile is then seen twice, not missed.
+        let memtables: Vec<_> = self.shared.memtables.read().newest_first().cloned().collect();
+        let tables = self.shared.tables.scan(table, from, to);
+        let (from, to) = (from.map(Key::new), to.map(Key::new));
+        let memtables = memtables.into_iter().map(move |memtable| {
+            Box::new(memtable.scan(table, from.clone(), to.clone()).map(Ok)) as Source
+        });
+        let read_failures = self.shared.read_failures.clone();
+        Box::new(merge(memtables.chain(tables)).inspect(move |entry| {
+            if let Err(error) = entry {
+                read_failures.note(error);
+            }
+        }))
+    }
+
+    fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
+        let shared = &self.shared;
+        let mut log = shared.log.lock();
+        let memtable = shared.memtable_with_room(&mut log, MAX_FULL)?;
+        shared.reserve.write(|| log.append(changes, sync))?;
+        if sync {
+            log.sync_changes()?;
+            shared.note_sync(&log)?;
+        }
+        memtable.apply(changes);
+        log.applied = log.last();
+        memtable.journal_bytes.store(log.n_bytes(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        let point = self.shared.log.lock().sync_point();
+        point.sync()?;
+        let mut log = self.shared.log.lock();
+        log.synced(&point);
+        self.shared.note_sync(&log)
+    }
+
+    fn is_calm(&self) -> bool {
+        let memtables = self.shared.memtables.read();
+        memtables.full.len() < MAX_FULL || !self.shared.is_full(&memtables.active)
+    }
+
+    /// Memtables that are still to be written out, and the tables that a compaction of all new ones
+    /// writes: them, and about as many that overlap them.
+    fn work_bytes(&self) -> u64 {
+        let memtable_bytes = self.shared.config.memtable_bytes;
+        let n_memtables = MAX_FULL as u64 + 1;
+        let n_compacted = 2 * (self.shared.tables.n_unsorted() as u64 + n_memtables);
+        let compacted_bytes = memtable_bytes.saturating_mul(n_compacted);
+        self.shared.tables.n_bytes().min(compacted_bytes)
+            + memtable_bytes.saturating_mul(n_memtables)
+    }
+
+    fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
+        self.shared.manage_space(is_full)
+    }
+
+    fn free_bytes(&self) -> Result<u64, StoreError> {
+        Ok(self.shared.reserve.free_bytes()?)
+    }
+
+    fn read_failures(&self) -> ReadFailures {
+        self.shared.read_failures.clone()
+    }
+}
+
+impl Work {
+    fn check(&self) -> Result<(), StoreError> {
+        self.stopped.clone().map_or(Ok(()), |why| Err(StoreError::Stopped(why)))
+    }
+}
+
+impl Memtables {
+    fn newest_first(&self) -> impl Iterator<Item = &Arc<Memtable>> {
+        [&self.active].into_iter().chain(&self.full)
+    }
+}
+
+impl Shared {
+    /// Whether the next commit needs another memtable, or another journal.
+    fn is_full(&self, memtable: &Memtable) -> bool {
+        let journal_bytes = memtable.journal_bytes.load(Ordering::Relaxed);
+        memtable.n_bytes() >= self.config.memtable_bytes
+            || journal_bytes >= self.config.journal_bytes / (MAX_FULL as u64 + 1)
+    }
+
+    /// Whether full memtables wait for another that is written out.
+    fn is_late(&self) -> bool {
+        self.memtables.read().full.len() > 1
+    }
+
+    /// The memtable for the next commit; a new one with its journal where the last one is full.
+    /// Then it waits while so many others are to be written out.
+    fn memtable_with_room(
+        &self,
+        log: &mut Log,
+        max_full: usize,
+    ) -> Result<Arc<Memtable>, StoreError> {
+        let active = Arc::clone(&self.memtables.read().active);
+        self.work.lock().check()?;
+        if !self.is_full(&active) {
+            return Ok(active);
+        }
+        let has_no_room = |work: &mut Work| {
+            work.stopped.is_none() && self.memtables.read().full.len() >= max_full
+        };
+        if has_no_room(&mut self.work.lock()) {
+            // While this waits, perhaps for long, nobody else can.
+            log.sync_changes()?;
+            self.note_sync(log)?;
+        }
+        let mut work = self.work.lock();
+        self.changed.wait_while(&mut work, has_no_room);
+        work.check()?;
+        work.filled_at = Some(Instant::now());
+        drop(work);
+        self.begin_memtable(log)
+    }
+
+    /// A new memtable with its journal; the one before is to be written out.
+    fn begin_memtable(&self, log: &mut Log) -> Result<Arc<Memtable>, StoreError> {
+        let next = Arc::new(Memtable::new(self.reserve.write(|| log.begin_next())?));
+        let mut memtables = self.memtables.write();
+        memtables.active.complete_up_to(log.applied);
+        let full = std::mem::replace(&mut memtables.active, Arc::clone(&next));
+        memtables.full.push_front(full);
+        drop(memtables);
+        self.tell(|_| ());
+        Ok(next)
+    }
+
+    /// Leaves word of what is on disk.
+    fn note_sync(&self, log: &Log) -> Result<(), StoreError> {
+        Ok(self.last_sync.lock().note(log.synced_up_to())?)
+    }
+
+    /// Whoever waits looks again after this change.
+    fn tell(&self, change: impl FnOnce(&mut Work)) {
+        change(&mut self.work.lock());
+        self.changed.notify_all();
+    }
+
+    /// Nothing is committed from now on, and nobody waits any more; what others are told.
+    pub(super) fn fail(&self, error: &StoreError) -> StoreError {
+        let free = match self.reserve.available_bytes() {
+            Ok(n_bytes) => format!("; the volume has {n_bytes} bytes free"),
+            Err(_) => String::new(),
+        };
+        let text = format!("a write in the background failed: {error}{free}");
+        self.tell(|work| work.stopped = Some(text.clone()));
+        StoreError::Stopped(text)
+    }
+
+    /// The thread that writes out full memtables.
+    fn write_out(&self) -> Result<(), StoreError> {
+        while let Some(oldest) = self.next_full() {
+            // Else a loss of power could leave tables ahead of what is left of the journal.
+            // Not by the log, which a commit that waits for this thread has locked.
+            File::options().write(true).open(path_of(&self.dir, oldest.journal))?.sync_data()?;
+            let written = self.tables.write_out(&oldest, self.is_late());
+            if self.unless_no_space(written)?.is_none() {
+                continue;
+            }
+            let removed = self.remove_journals(oldest.journal + 1)?;
+            // Freed here, where nobody waits for it.
+            let mut memtables = self.memtables.write();
+            let written = memtables.full.pop_back();
+            drop(memtables);
+            self.tell(|work| work.is_uncompacted = true);
+            drop((oldest, written));
+            // Else whoever closes one last, perhaps a commit, would wait until its blocks are free.
+            for journal in removed {
+                journal.set_len(0)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the journals before this one, save for those that are kept. They are still open.
+    fn remove_journals(&self, end: u64) -> io::Result<Vec<File>> {
+        let _removing = self.removing.lock();
+        let end = self.kept_journals.load(Ordering::Relaxed).min(end);
+        let mut removed = Vec::new();
+        for number in numbers(&self.dir)?.into_iter().take_while(|number| *number < end) {
+            let path = path_of(&self.dir, number);
+            removed.push(File::options().write(true).open(&path)?);
+            std::fs::remove_file(path)?;
+        }
+        if !removed.is_empty() {
+            // If one came back without later ones, its old values would count as the newest.
+            sync_dir(&self.dir)?;
+        }
+        Ok(removed)
+    }
+
+    /// Waits for a full memtable; `None` when it is time to end.
+    fn next_full(&self) -> Option<Arc<Memtable>> {
+        let mut work = self.work.lock();
+        loop {
+            if work.stopped.is_some() {
+                return None;
+            }
+            let oldest = self.memtables.read().full.back().cloned();
+            if oldest.is_some() && self.tables.n_unsorted() < work.max_unsorted() {
+                return oldest;
+            }
+            self.changed.wait(&mut work);
+        }
+    }
+}
+
+fn last_in_tables(dir: &Path, tables: &Tables) -> Result<Position, OpenError> {
+    let found = tables.get(Table::Meta, POSITION_KEY);
+    let found = found.map_err(|error| OpenError::damaged(dir, error.to_string()))?;
+    let position = found.map(|found| found[..].try_into().map(Position::decode)).transpose();
+    position
+        .map_err(|_| OpenError::damaged(dir, "its last commit has an impossible length"))
+        .map(Option::unwrap_or_default)
+}
+
+fn lock_dir(dir: &Path) -> Result<File, OpenError> {
+    let path = dir.join(LOCK_FILE);
+    let file = File::options().create(true).truncate(false).write(true).open(&path);
+    let file = file.map_err(|error| OpenError::from_io(&path, error))?;
+    match file.try_lock() {
+        Ok(()) => Ok(file),
+        Err(TryLockError::WouldBlock) => Err(OpenError::Locked(dir.to_owned())),
+        Err(TryLockError::Error(error)) => Err(OpenError::from_io(path, error)),
+    }
+}

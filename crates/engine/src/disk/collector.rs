@@ -1,0 +1,145 @@
+//! Shell. Frees the space of deleted and overwritten records on a volume that is not full.
+//!
+//! The compactor thread estimates the garbage periodically, and collects it whenever no regular
+//! compaction is due. The estimate comes from the tables, so it needs no state that a restart or a
+//! follower would lack.
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use super::{MAX_FULL, Shared};
+use crate::StoreError;
+use crate::memtable::Key;
+use crate::tables::Pass;
+
+/// The pause after an estimate is at least this many times as long as the estimate took.
+const PAUSE_FACTOR: u32 = 50;
+/// The longest wait for the log, because the commit that holds it may be waiting for this thread.
+const MAX_LOG_WAIT: Duration = Duration::from_millis(100);
+/// One step may write this fraction of the free space. The replicas on a volume see the same
+/// deletions and collect at the same time, and clients' writes must not be refused because of that.
+const FREE_SPACE_SHARES: u64 = 12;
+/// Intervals without a collection after one that failed, or may have left garbage behind.
+const BACKOFF_INTERVALS: u32 = 12;
+
+/// The state of garbage collection.
+pub(super) struct Collector {
+    next_estimate: Instant,
+    /// Set during a collection. It waits until the memtables before this journal are in tables.
+    journal: Option<u64>,
+    /// Whether the collection has needed more than one step.
+    is_incremental: bool,
+}
+
+impl Collector {
+    pub(super) fn new(shared: &Shared) -> Self {
+        let next_estimate = Instant::now() + shared.config.garbage_interval;
+        Self { next_estimate, journal: None, is_incremental: false }
+    }
+
+    /// When [`Collector::step`] is due even if no table has changed.
+    pub(super) const fn deadline(&self) -> Instant {
+        self.next_estimate
+    }
+
+    /// Skips an estimate that is overdue, because the compactor has more urgent work.
+    pub(super) fn postpone(&mut self, shared: &Shared) {
+        if self.next_estimate <= Instant::now() {
+            self.next_estimate = Instant::now() + shared.config.garbage_interval;
+        }
+    }
+
+    /// Does the next piece of work; whether tables may have changed.
+    pub(super) fn step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<bool, StoreError> {
+        let stepped = self.try_step(shared, pass);
+        if stepped.is_err() {
+            self.back_off(shared);
+        }
+        match stepped {
+            // Regular compaction may not need the damaged table, so it goes on.
+            Err(error) if !error.is_fatal() => {
+                shared.read_failures.note(&error);
+                Ok(false)
+            }
+            stepped => stepped,
+        }
+    }
+
+    fn try_step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<bool, StoreError> {
+        if self.next_estimate <= Instant::now() {
+            shared.remove_released_journals()?;
+            self.estimate(shared)?;
+        }
+        if self.journal.is_none_or(|journal| shared.oldest_memtable() < journal) {
+            return Ok(false);
+        }
+        let max_bytes = shared.reserve.free_bytes()? / FREE_SPACE_SHARES;
+        if shared.tables.collect(pass, max_bytes)? {
+            self.is_incremental = true;
+        } else if self.is_incremental {
+            self.back_off(shared);
+        } else {
+            self.journal = None;
+        }
+        Ok(true)
+    }
+
+    /// Starts or ends a collection.
+    fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
+        let began = Instant::now();
+        let garbage = shared.tables.garbage(|table, key| {
+            let key = Key::new(key);
+            shared.memtables.read().newest_first().any(|memtable| memtable.contains(table, &key))
+        })?;
+        let pause = shared.config.garbage_interval.max(began.elapsed() * PAUSE_FACTOR);
+        self.next_estimate = Instant::now() + pause;
+        let since_full_memtable = shared.work.lock().filled_at.map(|at| at.elapsed());
+        if !garbage.is_worth_collecting(&shared.config, since_full_memtable) {
+            self.journal = None;
+        } else if self.journal.is_none() {
+            tracing::debug!(?garbage, "collecting garbage");
+            (self.journal, self.is_incremental) = (shared.flush_active()?, false);
+        }
+        Ok(())
+    }
+
+    fn back_off(&mut self, shared: &Shared) {
+        self.journal = None;
+        self.next_estimate = Instant::now() + shared.config.garbage_interval * BACKOFF_INTERVALS;
+    }
+}
+
+impl Shared {
+    /// The journal number of the oldest memtable that is not in tables yet.
+    fn oldest_memtable(&self) -> u64 {
+        let memtables = self.memtables.read();
+        memtables.full.back().unwrap_or(&memtables.active).journal
+    }
+
+    /// Has the active memtable written out, and returns the journal number of the one after it.
+    /// `None` if commits are waiting for tables to be written.
+    fn flush_active(&self) -> Result<Option<u64>, StoreError> {
+        let Some(mut log) = self.log.try_lock_for(MAX_LOG_WAIT) else { return Ok(None) };
+        let memtables = self.memtables.read();
+        if memtables.active.n_bytes() == 0 {
+            return Ok(Some(memtables.active.journal));
+        }
+        if memtables.full.len() + 1 >= MAX_FULL {
+            return Ok(None);
+        }
+        drop(memtables);
+        Ok(Some(self.begin_memtable(&mut log)?.journal))
+    }
+
+    /// Journals that were kept for a lagging replica would otherwise stay until the next write-out,
+    /// which never comes in an idle store.
+    fn remove_released_journals(&self) -> Result<(), StoreError> {
+        let kept = self.kept_journals.load(Ordering::Relaxed);
+        if kept != u64::MAX {
+            self.remove_journals(kept.min(self.oldest_memtable()))?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,156 @@
+//! Shell. Fault injection for the layers above the engine.
+
+use std::ops::{Bound, Deref};
+use std::sync::{Arc, OnceLock};
+
+use bytes::Bytes;
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use crate::{Change, Engine, Lease, MemoryEngine, OnCommit, Scan, StoreError, Table};
+
+/// An in-memory engine that fails, hangs or runs out of space on request.
+#[derive(Default)]
+pub struct FaultyEngine {
+    engine: MemoryEngine,
+    faults: Mutex<Faults>,
+    let_go: Condvar,
+    /// As if there were other copies.
+    pub lease: OnceLock<Arc<Lease>>,
+    /// What [`Engine::begin_commit`] has left for [`FaultyEngine::agree`].
+    begun: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
+    /// Called once a commit is visible, before whoever commits goes on.
+    pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+/// The faults that a [`FaultyEngine`] injects, and what it has observed.
+#[derive(Default)]
+pub struct Faults {
+    /// Each commit and sync fails.
+    pub fails: bool,
+    /// Commits find no room.
+    pub is_full: bool,
+    /// Commits without a sync may have to wait, by what [`Engine::is_calm`] says.
+    pub is_busy: bool,
+    /// What [`Engine::free_bytes`] says.
+    pub free_bytes: Option<u64>,
+    /// Each sync waits for [`FaultyEngine::let_go`].
+    pub holds_syncs: bool,
+    /// Each commit does.
+    holds_commits: bool,
+    /// A commit that is begun is done at [`FaultyEngine::agree`].
+    pub has_slow_copies: bool,
+    /// The number of fsyncs so far.
+    pub n_syncs: u64,
+    /// What failed in the background of a store.
+    pub told: Vec<String>,
+}
+
+impl Deref for FaultyEngine {
+    type Target = MemoryEngine;
+
+    fn deref(&self) -> &MemoryEngine {
+        &self.engine
+    }
+}
+
+impl FaultyEngine {
+    /// See [`MemoryEngine::after_crash`]. The new one has no faults.
+    pub fn after_crash(&self, n_kept_commits: usize) -> Arc<Self> {
+        Arc::new(Self { engine: self.engine.after_crash(n_kept_commits), ..Self::default() })
+    }
+
+    /// To be changed at any time.
+    pub fn faults(&self) -> MutexGuard<'_, Faults> {
+        self.faults.lock()
+    }
+
+    /// From now on each commit and sync waits for [`FaultyEngine::let_go`].
+    pub fn hold(&self) {
+        let mut faults = self.faults();
+        (faults.holds_commits, faults.holds_syncs) = (true, true);
+    }
+
+    /// Resumes the commits and syncs that are held.
+    pub fn let_go(&self) {
+        let mut faults = self.faults();
+        (faults.holds_commits, faults.holds_syncs) = (false, false);
+        drop(faults);
+        self.let_go.notify_all();
+    }
+
+    /// Completes the pending commit. Returns whether there was one and it succeeded.
+    pub fn agree(&self) -> bool {
+        let Some((changes, sync, done)) = self.begun.lock().take() else { return false };
+        self.commit(&changes, sync).map(|()| done()).is_ok()
+    }
+
+    /// Overwrites a record behind the store's back, on disk too, as a fault of the medium would.
+    pub fn damage(&self, key: &Bytes, record: &'static [u8]) -> Result<(), StoreError> {
+        self.engine.commit(&[Change::Put(Table::Records, key.clone(), record.into())], true)
+    }
+
+    /// The faults when a commit or sync may go on.
+    fn when_let_go(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
+        let mut faults = self.faults();
+        let waits = |faults: &mut Faults| faults.holds_commits || syncs && faults.holds_syncs;
+        self.let_go.wait_while(&mut faults, waits);
+        if faults.fails {
+            return Err(StoreError::Io(std::io::Error::other("injected failure")));
+        }
+        faults.n_syncs += u64::from(syncs);
+        Ok(faults)
+    }
+}
+
+impl Engine for FaultyEngine {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.engine.get(table, key)
+    }
+
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        self.engine.scan(table, from, to)
+    }
+
+    fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
+        assert!(self.begun.lock().is_none(), "one commit at a time");
+        let faults = self.when_let_go(sync)?;
+        if faults.is_full {
+            return Err(StoreError::Io(std::io::ErrorKind::StorageFull.into()));
+        }
+        self.engine.commit(changes, sync)?;
+        drop(faults);
+        self.after_commit.get().into_iter().for_each(|call| call());
+        Ok(())
+    }
+
+    fn begin_commit(
+        &self,
+        changes: &[Change],
+        sync: bool,
+        done: OnCommit,
+    ) -> Result<(), StoreError> {
+        if !self.faults().has_slow_copies {
+            return self.commit(changes, sync).map(|()| done());
+        }
+        let earlier = self.begun.lock().replace((changes.to_vec(), sync, done));
+        assert!(earlier.is_none(), "one commit at a time");
+        Ok(())
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        let _faults = self.when_let_go(true)?;
+        self.engine.sync()
+    }
+
+    fn is_calm(&self) -> bool {
+        !self.faults().is_busy
+    }
+
+    fn lease(&self) -> Option<&Arc<Lease>> {
+        self.lease.get()
+    }
+
+    fn free_bytes(&self) -> Result<u64, StoreError> {
+        Ok(self.faults().free_bytes.unwrap_or(u64::MAX))
+    }
+}

@@ -1,0 +1,60 @@
+//! Pure. When it pays to rewrite tables only to free space.
+//!
+//! Leveled compaction starts by the size of new tables, and tombstones are tiny. Left to itself it
+//! would keep deleted records until many more writes have followed them.
+
+use std::time::Duration;
+
+use crate::StoreConfig;
+
+/// The store counts as busy for this many intervals after writes have filled a memtable.
+const BUSY_INTERVALS: u32 = 3;
+
+/// An estimate of the space that tombstones and deleted or overwritten entries take in tables.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Garbage {
+    pub(super) dead_bytes: u64,
+    /// The size of all tables.
+    pub(super) total_bytes: u64,
+}
+
+impl Garbage {
+    /// Whether to collect it, given the time since writes last filled a memtable, if they ever did.
+    ///
+    /// A collection writes what is live, so the required share bounds its cost: four bytes for each
+    /// byte freed. Steady overwrites keep up to half of the tables dead, and regular compaction
+    /// deals with that at less cost, so a busy store has a threshold above it.
+    pub(super) fn is_worth_collecting(
+        self,
+        config: &StoreConfig,
+        since_full_memtable: Option<Duration>,
+    ) -> bool {
+        let Self { dead_bytes, total_bytes } = self;
+        let busy_for = config.garbage_interval * BUSY_INTERVALS;
+        let min_dead_bytes = if since_full_memtable.is_some_and(|since| since < busy_for) {
+            (total_bytes / 3 * 2).max(4 * config.memtable_bytes)
+        } else {
+            (total_bytes / 5).max(config.memtable_bytes / 4)
+        };
+        dead_bytes >= min_dead_bytes
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Durability;
+
+    #[test]
+    fn a_busy_store_tolerates_more_garbage_than_a_quiet_one() {
+        let config = StoreConfig::small(Durability::Always);
+        let is_worth = |dead_mib: u64, total_mib: u64, seconds| {
+            let garbage = Garbage { dead_bytes: dead_mib << 20, total_bytes: total_mib << 20 };
+            garbage.is_worth_collecting(&config, Some(Duration::from_secs(seconds)))
+        };
+        assert!(is_worth(200, 1_000, 30) && !is_worth(199, 1_000, 30));
+        assert!(is_worth(4, 4, 30) && !is_worth(3, 3, 30));
+        assert!(is_worth(667, 1_000, 29) && !is_worth(666, 1_000, 29));
+        assert!(is_worth(64, 64, 0) && !is_worth(63, 63, 0));
+    }
+}

@@ -1,0 +1,83 @@
+//! Shell. An engine in memory that can tell what a loss of power would leave: for tests and
+//! simulations of everything above the engine.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+
+use super::{Change, Engine, Scan, Table};
+use crate::StoreError;
+
+type Tables = [BTreeMap<Bytes, Bytes>; Table::ALL.len()];
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct MemoryEngine(Mutex<State>);
+
+#[derive(Debug, Default)]
+struct State {
+    visible: Tables,
+    on_disk: Tables,
+    unsynced: Vec<Vec<Change>>,
+}
+
+impl MemoryEngine {
+    /// What is found after a loss of power: everything that was synced, and the oldest
+    /// `n_kept_commits` of the commits that were not. This engine itself is left as it was.
+    #[must_use]
+    pub fn after_crash(&self, n_kept_commits: usize) -> Self {
+        let state = self.0.lock();
+        let mut tables = state.on_disk.clone();
+        for changes in state.unsynced.iter().take(n_kept_commits) {
+            apply(&mut tables, changes);
+        }
+        Self(Mutex::new(State { visible: tables.clone(), on_disk: tables, unsynced: Vec::new() }))
+    }
+
+    /// How many commits are not synced.
+    #[must_use]
+    pub fn n_unsynced(&self) -> usize {
+        self.0.lock().unsynced.len()
+    }
+}
+
+impl Engine for MemoryEngine {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        Ok(self.0.lock().visible[table as usize].get(key).cloned())
+    }
+
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        let state = self.0.lock();
+        let entries = state.visible[table as usize].range::<[u8], _>((from, to));
+        let entries = entries.map(|(key, value)| Ok((key.clone(), value.clone())));
+        Box::new(entries.collect::<Vec<_>>().into_iter())
+    }
+
+    fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
+        let mut state = self.0.lock();
+        apply(&mut state.visible, changes);
+        state.unsynced.push(changes.to_vec());
+        drop(state);
+        if sync { self.sync() } else { Ok(()) }
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        let mut state = self.0.lock();
+        for changes in std::mem::take(&mut state.unsynced) {
+            apply(&mut state.on_disk, &changes);
+        }
+        Ok(())
+    }
+}
+
+fn apply(tables: &mut Tables, changes: &[Change]) {
+    for change in changes {
+        let (table, key, value) = change.parts();
+        match value {
+            Some(value) => tables[table as usize].insert(key.clone(), value.clone()),
+            None => tables[table as usize].remove(key),
+        };
+    }
+}

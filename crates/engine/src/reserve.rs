@@ -1,0 +1,113 @@
+//! Shell. Disk space that is kept for whatever frees space: deletions are written to the journal,
+//! and tables are merged beside those that they replace.
+//!
+//! A file takes it, so that no other program on the volume can. It is removed when the volume or a
+//! quota is full, and made anew when there is space again. In between the volume counts as full.
+
+use std::fs::File;
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+
+use parking_lot::Mutex;
+use rustix::fs::{FallocateFlags, fallocate, statvfs};
+
+use crate::error::is_no_space;
+
+/// With less than this left the reserve is given up before a write fails: small files outside of
+/// the engine need space, too.
+const MIN_AVAILABLE_BYTES: u64 = 8 << 20;
+const FILE: &str = "RESERVE";
+
+/// See the module.
+pub(super) struct Reserve {
+    path: PathBuf,
+    n_bytes: u64,
+    is_held: Mutex<bool>,
+}
+
+impl Reserve {
+    /// Reserves so many bytes on the volume of this directory, where it has them.
+    pub(super) fn open(dir: &Path, n_bytes: u64) -> io::Result<Self> {
+        let path = dir.join(FILE);
+        let was_held = path.try_exists()?;
+        let reserve = Self { path, n_bytes, is_held: Mutex::new(false) };
+        if was_held {
+            reserve.take();
+        }
+        reserve.maintain()?;
+        Ok(reserve)
+    }
+
+    /// The space that writes may use, the reserve included.
+    pub(super) fn available_bytes(&self) -> io::Result<u64> {
+        let volume = statvfs(self.path.parent().unwrap_or(&self.path))?;
+        let reserved_bytes = if *self.is_held.lock() { self.n_bytes } else { 0 };
+        Ok(volume.f_bavail.saturating_mul(volume.f_frsize) + reserved_bytes)
+    }
+
+    /// As [`Reserve::available_bytes`], but 0 while the reserve is given up: what is available then
+    /// is not for data.
+    pub(super) fn free_bytes(&self) -> io::Result<u64> {
+        let available_bytes = self.available_bytes()?;
+        Ok(if *self.is_held.lock() { available_bytes } else { 0 })
+    }
+
+    /// Gives the reserve up where almost nothing else is left, and takes it again where there is
+    /// space. To be called about once a second.
+    pub(super) fn maintain(&self) -> io::Result<()> {
+        let available_bytes = self.available_bytes()?;
+        let is_held = *self.is_held.lock();
+        if is_held && available_bytes < self.n_bytes + MIN_AVAILABLE_BYTES {
+            self.give_up();
+        } else if !is_held && available_bytes >= self.n_bytes + 2 * MIN_AVAILABLE_BYTES {
+            self.take();
+        }
+        Ok(())
+    }
+
+    /// Writes, and once more without the reserve where there was no space.
+    pub(super) fn write<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+        match write() {
+            Err(error) if is_no_space(&error) && self.give_up() => write(),
+            written => written,
+        }
+    }
+
+    /// Lets whoever writes have the reserve; whether there was any.
+    pub(super) fn give_up(&self) -> bool {
+        let was_held = std::mem::take(&mut *self.is_held.lock());
+        if was_held {
+            tracing::warn!(n_bytes = self.n_bytes, "the volume is full; its reserve is in use");
+            if let Err(error) = std::fs::remove_file(&self.path) {
+                tracing::error!(%error, "cannot remove the file that reserves disk space");
+            }
+        }
+        was_held
+    }
+
+    fn take(&self) {
+        let mut is_held = self.is_held.lock();
+        match allocate(&self.path, self.n_bytes) {
+            Ok(()) => *is_held = true,
+            Err(error) => {
+                tracing::debug!(%error, "cannot reserve disk space yet");
+                let _ = std::fs::remove_file(&self.path);
+            }
+        }
+    }
+}
+
+fn allocate(path: &Path, n_bytes: u64) -> io::Result<()> {
+    let mut file = File::options().create(true).truncate(false).write(true).open(path)?;
+    file.set_len(n_bytes)?;
+    if n_bytes == 0 {
+        return Ok(());
+    }
+    match fallocate(&file, FallocateFlags::empty(), 0, n_bytes).map_err(io::Error::from) {
+        // Some file systems allocate only what is written.
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => {
+            io::copy(&mut io::repeat(0).take(n_bytes), &mut file).map(|_| ())
+        }
+        allocated => allocated,
+    }
+}

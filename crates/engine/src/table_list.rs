@@ -1,0 +1,192 @@
+//! Shell. Reads of sorted tables that wait for nobody who changes a tree's list of them: a tree
+//! locks that list until a new one is on disk, for as long as several fsyncs take.
+
+use std::ops::Bound;
+use std::path::Path;
+use std::sync::Arc;
+use std::thread::sleep;
+use std::time::Duration;
+
+use bytes::Bytes;
+use lsm_tree::{AbstractTree as _, AnyTree, SeqNo, Slice};
+use parking_lot::RwLock;
+
+use super::lsm_error::describe;
+use super::merge::{Entry, Source};
+use super::row_cache::{Lookup, RowCache};
+use crate::StoreError;
+
+/// A read sees everything; and nobody needs older lists of tables, as a scan holds its own.
+pub(super) const NEWEST: SeqNo = SeqNo::MAX;
+/// Between two looks whether a read is over.
+const READ_WAIT: Duration = Duration::from_millis(1);
+
+/// A tree, and its tables as they were at the last [`Tree::renew`].
+pub(super) struct Tree {
+    pub(super) lsm: AnyTree,
+    tables: RwLock<Arc<TableList>>,
+}
+
+/// The tables that a tree had at some moment.
+pub(super) struct TableList {
+    /// The higher, the newer.
+    number: u64,
+    /// From the newest to the oldest; the tables of one run follow each other.
+    runs: Vec<Vec<lsm_tree::Table>>,
+    /// How many of the runs overlap.
+    pub(super) n_unsorted: usize,
+    pub(super) n_bytes: u64,
+}
+
+impl Tree {
+    pub(super) fn new(lsm: AnyTree) -> Self {
+        Self { tables: RwLock::new(Arc::new(TableList::now(&lsm))), lsm }
+    }
+
+    /// Follows the tree after a change. Several threads may do so at a time.
+    pub(super) fn renew(&self) {
+        let mut other = Arc::new(TableList::now(&self.lsm));
+        let mut current = self.tables.write();
+        if other.number > current.number {
+            std::mem::swap(&mut *current, &mut other);
+        }
+        drop(current);
+        // With the last handle go the files of tables that are in no list any more. That takes a
+        // while, which is not to be a reader's.
+        while Arc::strong_count(&other) > 1 {
+            sleep(READ_WAIT);
+        }
+    }
+
+    /// The newest list.
+    pub(super) fn tables(&self) -> Arc<TableList> {
+        Arc::clone(&self.tables.read())
+    }
+
+    pub(super) fn path(&self) -> &Path {
+        &self.lsm.tree_config().path
+    }
+}
+
+impl TableList {
+    fn now(tree: &AnyTree) -> Self {
+        let list = tree.current_version();
+        Self {
+            number: list.id(),
+            runs: list
+                .iter_levels()
+                .flat_map(|level| level.iter())
+                .map(|run| run.to_vec())
+                .collect(),
+            n_unsorted: list.level(0).map_or(0, |level| level.run_count()),
+            n_bytes: list.iter_levels().map(|level| level.size()).sum(),
+        }
+    }
+
+    /// The newest value of a key; `None` where it has none, or a tombstone.
+    pub(super) fn get(
+        &self,
+        lookup: Lookup<'_>,
+        rows: &RowCache,
+    ) -> Result<Option<Bytes>, StoreError> {
+        let (key, mut cached) = (lookup.key, rows.get(lookup));
+        for run in &self.runs {
+            let at = run.partition_point(|table| table.metadata.key_range.max()[..] < *key);
+            let table = run.get(at).filter(|table| table.metadata.key_range.contains_key(key));
+            let Some(table) = table else { continue };
+            if let Some((_, value)) = cached.take_if(|(source, _)| *source == table.id()) {
+                return Ok(Some(value));
+            }
+            let found = table.get(key, NEWEST, lookup.hash);
+            if let Some(newest) = found.map_err(|error| read_error(table, &error))? {
+                let value = (!newest.is_tombstone()).then_some(newest.value);
+                return Ok(value.map(|value| rows.offer(lookup, table.id(), &value)));
+            }
+        }
+        Ok(None)
+    }
+
+    /// What lies between the bounds, from the newest to the oldest. Keys may be kept; a value keeps
+    /// the block that it was read from.
+    pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
+        let range = (from.map(Slice::from), to.map(Slice::from));
+        let lowest = match from {
+            Bound::Included(key) | Bound::Excluded(key) => key,
+            Bound::Unbounded => &[],
+        };
+        let begins_in_range = |table: &&lsm_tree::Table| match to {
+            Bound::Included(key) | Bound::Excluded(key) => {
+                table.metadata.key_range.min()[..] <= *key
+            }
+            Bound::Unbounded => true,
+        };
+        let runs = self.runs.iter().filter_map(|run| {
+            let first = run.partition_point(|table| table.metadata.key_range.max()[..] < *lowest);
+            let tables = run[first..].iter().take_while(begins_in_range).cloned();
+            let tables: Vec<_> = tables.collect();
+            (!tables.is_empty()).then(|| scan_run(tables, range.clone()))
+        });
+        runs.collect()
+    }
+}
+
+/// Of tables that follow each other. The file of a table goes with the last handle on it, and its
+/// entries have none themselves.
+fn scan_run(tables: Vec<lsm_tree::Table>, range: (Bound<Slice>, Bound<Slice>)) -> Source {
+    Box::new(tables.into_iter().flat_map(move |table| {
+        table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
+            let entry = entry.map_err(|error| read_error(&table, &error))?;
+            let value = (!entry.is_tombstone()).then(|| Bytes::from(entry.value));
+            Ok((Bytes::copy_from_slice(&entry.key.user_key), value))
+        })
+    }))
+}
+
+pub(super) fn read_error(table: &lsm_tree::Table, error: &lsm_tree::Error) -> StoreError {
+    StoreError::Unreadable { path: table.path.to_path_buf(), detail: describe(error) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::mpsc;
+    use std::thread;
+
+    use lsm_tree::{Config, InternalValue, SequenceNumberCounter, ValueType};
+
+    use super::*;
+    use crate::Table;
+
+    fn add(tree: &Tree, number: u64, kind: ValueType) {
+        let entry = InternalValue::from_components("key", number.to_string(), number, kind);
+        let (tables, _) = tree.lsm.flush_to_tables([Ok(entry)].into_iter()).unwrap().unwrap();
+        tree.lsm.register_tables(&tables, None, None, &[], NEWEST).unwrap();
+        tree.renew();
+    }
+
+    fn found(tree: &Tree) -> Option<Vec<u8>> {
+        let found = tree.tables().get(Lookup::new(Table::Records, b"key"), &RowCache::new(1 << 10));
+        found.unwrap().map(Vec::from)
+    }
+
+    #[test]
+    fn a_read_does_not_wait_while_the_list_is_locked() {
+        let dir = tempfile::tempdir().unwrap();
+        let counter = SequenceNumberCounter::default;
+        let tree = Config::new(dir.path(), counter(), counter()).open().unwrap();
+        let tree = Arc::new(Tree::new(tree));
+        assert_eq!(found(&tree), None);
+        for (number, kind, newest) in [
+            (1, ValueType::Value, Some(b"1".to_vec())),
+            (2, ValueType::Value, Some(b"2".to_vec())),
+            (3, ValueType::Tombstone, None),
+        ] {
+            add(&tree, number, kind);
+            let locked = tree.lsm.get_version_history_lock();
+            let (sender, answer) = mpsc::channel();
+            let reader = Arc::clone(&tree);
+            thread::spawn(move || sender.send(found(&reader)));
+            assert_eq!(answer.recv_timeout(Duration::from_secs(10)), Ok(newest));
+            drop(locked);
+        }
+    }
+}

@@ -1,0 +1,119 @@
+//! Tests of the engine on disk.
+
+mod failure;
+mod frame;
+mod journal;
+mod merge;
+mod model;
+mod recovery;
+mod space;
+mod unreadable;
+
+use std::fs;
+use std::ops::Bound;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use tempfile::TempDir;
+
+use super::journal::{numbers, path_of};
+use super::memtable::Memtable;
+use super::merge::merge;
+use super::tables::Tables;
+use super::*;
+use crate::{Durability, OnFailure, OpenError, StoreConfig};
+
+/// Sizes at which a few writes fill a memtable.
+const SMALL: StoreConfig = StoreConfig {
+    cache_bytes: 1 << 20,
+    memtable_bytes: 20_000,
+    journal_bytes: 1 << 20,
+    disk_reserve_bytes: 1 << 16,
+    ..StoreConfig::small(Durability::Always)
+};
+
+fn try_open(dir: &Path) -> Result<DiskEngine, OpenError> {
+    // Whoever commits next is told too.
+    let on_failure: OnFailure = Arc::new(|error| eprintln!("{error}"));
+    DiskEngine::open(dir, SMALL, &on_failure)
+}
+
+fn open(dir: &Path) -> DiskEngine {
+    try_open(dir).unwrap()
+}
+
+fn new_engine() -> (TempDir, DiskEngine) {
+    let dir = tempfile::tempdir().unwrap();
+    let engine = open(dir.path());
+    (dir, engine)
+}
+
+fn refusal(dir: &Path) -> String {
+    match try_open(dir) {
+        Ok(_) => panic!("it was opened"),
+        Err(error @ OpenError::Corrupt { .. }) => error.to_string(),
+        Err(error) => panic!("{error}"),
+    }
+}
+
+fn put(key: &str, value: &str) -> Change {
+    Change::Put(Table::Records, key.to_owned().into(), value.to_owned().into())
+}
+
+fn remove(key: &str) -> Change {
+    Change::Remove(Table::Records, key.to_owned().into())
+}
+
+/// All records as text.
+fn all(engine: &DiskEngine) -> Vec<(String, String)> {
+    let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
+    let entries = engine.scan(Table::Records, Bound::Unbounded, Bound::Unbounded);
+    entries.map(Result::unwrap).map(|(key, value)| (text(key), text(value))).collect()
+}
+
+fn new_tables() -> (TempDir, Tables) {
+    let dir = tempfile::tempdir().unwrap();
+    let tables = Tables::open(dir.path(), SMALL).unwrap();
+    (dir, tables)
+}
+
+/// As a memtable of its own.
+fn write_out(tables: &Tables, changes: &[Change]) {
+    let memtable = Memtable::new(0);
+    memtable.apply(changes);
+    tables.write_out(&memtable, false).unwrap();
+}
+
+fn all_of(tables: &Tables) -> impl Iterator<Item = (Bytes, Bytes)> + use<> {
+    merge(tables.scan(Table::Records, Bound::Unbounded, Bound::Unbounded)).map(Result::unwrap)
+}
+
+/// The tables of records from the oldest to the newest.
+fn table_files(dir: &Path) -> Vec<PathBuf> {
+    let files = fs::read_dir(dir.join("1/tables")).unwrap().map(|entry| entry.unwrap().path());
+    let mut tables: Vec<_> = files.collect();
+    tables.sort_by_key(|path| path.file_name().unwrap().to_str().unwrap().parse::<u64>().unwrap());
+    tables
+}
+
+/// Of journals and tables.
+fn disk_bytes(dir: &Path) -> u64 {
+    let journals = numbers(dir).unwrap().into_iter().map(|number| path_of(dir, number));
+    // What is gone by now takes nothing.
+    let files = journals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
+    files.map(|file| file.len()).sum()
+}
+
+/// Whether it comes to that.
+fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
+    let deadline = Instant::now() + Duration::from_secs(10);
+    while !is_so() {
+        if Instant::now() > deadline {
+            return false;
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    true
+}

@@ -1,0 +1,114 @@
+//! Shell. What a server sees of the copy that leads: reads find what is committed, and a commit is
+//! done when the other copies have agreed.
+
+use std::ops::Bound;
+use std::sync::Arc;
+use std::sync::mpsc::sync_channel;
+
+use bytes::Bytes;
+use engine::{
+    Change, DiskEngine, Engine, Lease, OnCommit, ReadFailures, Scan, Table, encode_changes,
+};
+use parking_lot::Mutex;
+use planted::Bug;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::entries::barrier;
+use super::read_watch::ReadWatch;
+use crate::store::{Durability, StoreError};
+
+/// An entry for the common log.
+pub(crate) struct Proposal {
+    pub(crate) entry: Vec<u8>,
+    /// Called when it is committed and applied here.
+    pub(crate) done: OnCommit,
+}
+
+/// See the module.
+pub(crate) struct CopiedEngine {
+    pub(super) disk: Arc<DiskEngine>,
+    pub(super) durability: Durability,
+    pub(super) proposals: UnboundedSender<Proposal>,
+    pub(crate) lease: Arc<Lease>,
+    pub(crate) reads: ReadWatch,
+    /// The free bytes of the other copies that answer.
+    pub(crate) free_elsewhere: Mutex<Vec<u64>>,
+}
+
+impl CopiedEngine {
+    fn propose(&self, entry: Vec<u8>, mut done: OnCommit) -> Result<(), StoreError> {
+        if planted::is(Bug::AnswerBeforeCommit) {
+            std::mem::replace(&mut done, Box::new(|| ()))();
+        }
+        self.proposals.send(Proposal { entry, done }).map_err(|_| ended())
+    }
+}
+
+/// Blocks until what is begun here is done.
+fn wait_for(begin: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
+    let (done, is_done) = sync_channel(1);
+    begin(Box::new(move || done.send(()).unwrap_or_default()))?;
+    is_done.recv().map_err(|_| ended())
+}
+
+fn ended() -> StoreError {
+    StoreError::Stopped("this copy of the server has ended".to_owned())
+}
+
+impl Engine for CopiedEngine {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
+        self.reads.during(|| self.disk.get(table, key))
+    }
+
+    fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
+        self.disk.scan(table, from, to)
+    }
+
+    fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
+        self.disk.wait_for_room()?;
+        if planted::is(Bug::ClockLimitNotInLog)
+            && matches!(changes, [Change::Put(_, key, _)] if key == "version limit")
+        {
+            return self.disk.apply(changes, self.disk.last_position());
+        }
+        wait_for(|done| self.begin_commit(changes, sync, done))
+    }
+
+    fn begin_commit(&self, changes: &[Change], _: bool, done: OnCommit) -> Result<(), StoreError> {
+        let mut entry = Vec::new();
+        encode_changes(changes, &mut entry);
+        self.propose(entry, done)
+    }
+
+    fn sync(&self) -> Result<(), StoreError> {
+        match self.durability {
+            // Each commit was.
+            Durability::Always => Ok(()),
+            Durability::EverySec => wait_for(|done| self.propose(barrier(), done)),
+        }
+    }
+
+    fn is_calm(&self) -> bool {
+        self.disk.is_calm()
+    }
+
+    fn lease(&self) -> Option<&Arc<Lease>> {
+        Some(&self.lease)
+    }
+
+    fn work_bytes(&self) -> u64 {
+        self.disk.work_bytes()
+    }
+
+    /// What a majority has: one full disk refuses no write, and two do before they stop the group.
+    fn free_bytes(&self) -> Result<u64, StoreError> {
+        let mut all = self.free_elsewhere.lock().clone();
+        all.push(self.disk.free_bytes()?);
+        all.sort_unstable();
+        Ok(all[(all.len() - 1) / 2])
+    }
+
+    fn read_failures(&self) -> ReadFailures {
+        self.disk.read_failures()
+    }
+}
