@@ -6,10 +6,9 @@ use std::time::Duration;
 
 use clap::Args;
 use handoff::ClusterId;
-use kvnode::store::StoreConfig;
 use kvnode::{
     Access, Addresses, Config, CopiesConfig, HandoffLimits, Listeners, Rests, RingSource, RunError,
-    Seat,
+    Seat, StoreConfig,
 };
 use tokio_util::task::LocalPoolHandle;
 

@@ -35,7 +35,7 @@ impl Durability {
     }
 }
 
-impl From<Durability> for kvnode::store::Durability {
+impl From<Durability> for kvnode::Durability {
     fn from(durability: Durability) -> Self {
         match durability {
             Durability::Always => Self::Always,

@@ -25,11 +25,11 @@ use shard_api::{
 };
 use shell::drain::DrainToken;
 use shell::net::TcpListener;
+use store::{HybridClock, Store};
 use tokio::sync::oneshot;
 
 use crate::executor::{ControlRequest, ControlSender};
 use crate::ownership::{ChangeError, Message, Ownership};
-use crate::store::{HybridClock, Store};
 use crate::store_work;
 pub(crate) use answer::{Body, Refused};
 #[cfg(feature = "kubernetes")]

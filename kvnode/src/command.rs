@@ -23,8 +23,8 @@ use bytes::Bytes;
 use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
+use store::{Kind, RecordKey, StoreError};
 
-use crate::store::{Kind, RecordKey, StoreError};
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
 pub(crate) use dump::fuzz_payload;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use handoff::ClusterId;
 use serde::{Deserialize, Serialize};
+use store::{Durability, MAX_KEY_BYTES, StoreConfig};
 
 use crate::Access;
 use crate::ownership::RingSource;
-use crate::store::{Durability, MAX_KEY_BYTES, StoreConfig};
 use crate::transfer::{HandoffLimits, Rests};
 
 /// Bytes in a mebibyte.

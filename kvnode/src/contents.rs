@@ -6,11 +6,11 @@ use std::path::Path;
 
 use handoff::ClusterId;
 use ring::RingRange;
+use store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
 
 use crate::config::{Addresses, Config};
 use crate::control::Opened;
 use crate::ownership::RingSource;
-use crate::store::{Durability, Kind, Op, Record, RecordKey, StoreConfig, StoreError, Sweeper};
 use crate::unreplicated;
 
 /// The server stops so often; the last time leaves records in a journal, the others in tables.

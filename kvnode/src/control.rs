@@ -14,6 +14,7 @@ use shell::clock::Clock;
 use shell::drain::{self, DrainToken};
 use shell::net::{Listening, TcpListener};
 use shell::rng::OsRng;
+use store::{HybridClock, OpenError, Store};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 use tokio_util::task::TaskTracker;
@@ -26,7 +27,6 @@ use crate::ownership::{
     self, Environment, Message, Ownership, RingReader, VolumeError, VolumeLock, open_decisions,
 };
 use crate::run_error::RunError;
-use crate::store::{HybridClock, OpenError, Store};
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
 /// Where the store is in a data directory.

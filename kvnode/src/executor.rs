@@ -42,11 +42,12 @@ pub(crate) use requests::{ControlRequest, ControlSender, OpenedCapture};
 pub(crate) use segments::{Admission, PublishedView, Segments};
 pub(crate) use verdict::{Hold, Verdict};
 
+use store::{BatchNo, Durability, HybridClock, Patience, RecordKey, Writer};
+
 use crate::Access;
 use crate::command::connection::Session;
 use crate::command::{self, Context, Failure, Keyspace, Piece, Reply};
 use crate::metrics::Metrics;
-use crate::store::{BatchNo, Durability, HybridClock, Patience, RecordKey, Writer};
 use doubt::InDoubt;
 use keys::{Guards, collect_keys};
 use missing_keys::MissingKeys;

@@ -14,6 +14,7 @@ use resp::{Command, Protocol};
 use ring::{HashTags, Point, RangeMap, RingRange};
 use shard_api::Claim;
 use shell::clock::Clock;
+use store::{Durability, HybridClock, Patience, RecordKey, Store, StoreConfig};
 use tokio::sync::oneshot;
 
 use crate::command::connection::Session;
@@ -22,7 +23,6 @@ use crate::executor::{
     Verdict,
 };
 use crate::metrics::Metrics;
-use crate::store::{Durability, HybridClock, Patience, RecordKey, Store, StoreConfig};
 use crate::transfer::{LENGTH_BYTES, ToTarget};
 
 /// A server of the ring owns about as many ranges.

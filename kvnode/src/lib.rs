@@ -22,7 +22,6 @@ mod run_error;
 mod server;
 #[cfg(feature = "simulation")]
 pub mod simulated;
-pub mod store;
 mod store_work;
 #[cfg(test)]
 mod tests;
@@ -36,6 +35,7 @@ pub use ownership::RingSource;
 pub use replication::{discard_copy, found_group};
 pub use run_error::RunError;
 pub use shard_api::Access;
+pub use store::{Durability, StoreConfig};
 pub use transfer::{HandoffLimits, Rests};
 pub use unreplicated::run_beside_others;
 

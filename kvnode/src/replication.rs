@@ -25,6 +25,7 @@ use shell::clock::SystemClock;
 use shell::exit;
 use shell::net::StreamListener;
 use shell::signal::Shutdown;
+use store::{OpenError, Store, StoreError};
 use tokio::sync::mpsc;
 
 use crate::admin::CopyApi;
@@ -32,7 +33,6 @@ use crate::config::{Config, CopiesConfig};
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 use crate::server::DataServer;
-use crate::store::{OpenError, Store, StoreError};
 use crate::{admin, app, control};
 use links::{Event, Links};
 use member::{Ending, Member};

@@ -5,8 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 
 use shell::exit;
-
-use crate::store::OpenError;
+use store::OpenError;
 
 /// Why a node could not start, or ended.
 #[derive(Debug, thiserror::Error)]

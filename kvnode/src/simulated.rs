@@ -12,6 +12,7 @@ use ring::{RangeSet, RingRange};
 use shard_api::{Claim, NodeView};
 use shell::clock::Clock;
 use shell::simulation;
+use store::{Durability, Record, Store, StoreConfig, StoreError};
 use tokio::sync::{oneshot, watch};
 use tokio::task::spawn_local;
 
@@ -21,7 +22,6 @@ use crate::control;
 use crate::executor::PublishedView;
 use crate::ownership::read_decisions;
 use crate::run_error::RunError;
-use crate::store::{Durability, Record, Store, StoreConfig, StoreError};
 
 /// Between two looks of a store at what is to be committed and synced, at most.
 const MAX_STEP_US: u64 = 3_000;

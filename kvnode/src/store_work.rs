@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use store::{BatchNo, Store, StoreError};
 use tokio::time::timeout;
-
-use crate::store::{BatchNo, Store, StoreError};
 
 /// After so long a sync that did not cover a batch is asked for again.
 const SYNC_AGAIN: Duration = Duration::from_millis(2);

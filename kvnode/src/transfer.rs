@@ -22,12 +22,12 @@ use handoff::{Handoff, HandoffId, Side};
 use parking_lot::Mutex;
 use shard_api::{Peers, Secret};
 use shell::drain::DrainToken;
+use store::{HybridClock, Store};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;
 
 use crate::executor::{ControlSender, Identity};
 use crate::ownership::{DriverCommand, Drivers, Ownership, Progress, TrimJob};
-use crate::store::{HybridClock, Store};
 use wire::Hello;
 
 pub(crate) use link::{Link, LinkError};

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use shell::clock::SystemClock;
+use store::Store;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::app::{Listeners, runtime, serve};
@@ -13,7 +14,6 @@ use crate::control::{self, Opened};
 use crate::replication::convert_to_unreplicated;
 use crate::run_error::RunError;
 use crate::server::{DataEnd, DataServer};
-use crate::store::Store;
 
 /// Runs a node until a signal says stop. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {

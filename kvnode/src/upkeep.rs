@@ -10,6 +10,7 @@ use ring::RangeSet;
 use shard_api::Count;
 use shard_api::router_protocol::{Replication, Stored};
 use shell::drain::{Drain, DrainToken};
+use store::{Due, HybridClock, Store, StoreError, Sweeper};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
@@ -17,7 +18,6 @@ use tokio::time::{Instant, timeout};
 use crate::admin::CopyApi;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS};
 use crate::metrics::Metrics;
-use crate::store::{Due, HybridClock, Store, StoreError, Sweeper};
 
 /// How many due records are looked at, and removed between two commands, at a time.
 const SWEEP_RECORDS: usize = 256;

@@ -1,5 +1,6 @@
 //! Shell. Time comes from here, so that code that depends on it can be given another clock.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 // Which stands still with a simulation.
@@ -12,6 +13,41 @@ pub trait Clock: Send + Sync {
 
     /// Time since an arbitrary moment. It never falls.
     fn monotonic(&self) -> Duration;
+}
+
+/// A clock for tests, which advances only on request. Its wall clock can be skewed.
+#[derive(Debug, Default)]
+pub struct TestClock {
+    passed_ms: AtomicU64,
+    ahead_ms: AtomicU64,
+}
+
+impl TestClock {
+    /// Advances both clocks, in milliseconds.
+    pub fn pass(&self, ms: u64) {
+        self.passed_ms.fetch_add(ms, Ordering::SeqCst);
+    }
+
+    /// Sets the skew of the wall clock in milliseconds. A negative skew wraps around.
+    pub fn set_ahead(&self, ms: u64) {
+        self.ahead_ms.store(ms, Ordering::SeqCst);
+    }
+
+    /// Advances by a minute and sets the wall clock, in Unix milliseconds.
+    pub fn set(&self, unix_ms: u64) {
+        self.pass(60_000);
+        self.set_ahead(unix_ms.wrapping_sub(self.passed_ms.load(Ordering::SeqCst)));
+    }
+}
+
+impl Clock for TestClock {
+    fn unix_ms(&self) -> u64 {
+        self.passed_ms.load(Ordering::SeqCst).wrapping_add(self.ahead_ms.load(Ordering::SeqCst))
+    }
+
+    fn monotonic(&self) -> Duration {
+        Duration::from_millis(self.passed_ms.load(Ordering::SeqCst))
+    }
 }
 
 /// The clocks of the operating system.

@@ -4,9 +4,9 @@
 use handoff::{HandoffId, Incarnation, MAX_TERM};
 use ring::MAX_EPOCH;
 use shard_api::{ClientError, Problem, Request};
+use store::Durability;
 
 use super::*;
-use crate::store::Durability;
 use crate::tests::cluster::Cluster;
 
 const JSON: &str = "content-type: application/json";

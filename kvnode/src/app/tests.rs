@@ -3,9 +3,9 @@ use std::net::TcpListener;
 use resp::Value;
 use ring::RangeSet;
 use shell::exit;
+use store::Durability;
 
 use super::Listeners;
-use crate::store::Durability;
 use crate::tests::client::Client;
 use crate::tests::cluster::Cluster;
 use crate::unreplicated::run;

@@ -1,8 +1,7 @@
 //! Pure. What tools ask about single keys: OBJECT, MEMORY USAGE.
 
 use resp::commands::unknown_subcommand_error;
-
-use crate::store::unix_ms_of;
+use store::unix_ms_of;
 
 use super::{Context, Entry, Kind, Outcome, Reply, SYNTAX_ERROR, hash, parse_integer};
 

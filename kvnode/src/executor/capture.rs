@@ -5,9 +5,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use handoff::Version;
 use parking_lot::Mutex;
+use store::{BatchNo, RecordKey};
 use tokio::sync::Notify;
-
-use crate::store::{BatchNo, RecordKey};
 
 /// What an entry costs beside its bytes.
 const ENTRY_OVERHEAD_BYTES: usize = 64;

@@ -2,13 +2,13 @@
 
 use shard_api::NodeView;
 use shell::clock::since_boot;
+use store::RecordKey;
 
 use super::check::check_point;
 use super::keys::check_captures;
 use super::segments::Stats;
 use super::transaction::Capture;
 use super::{ControlRequest, Executor, OpenedCapture, PublishedView, Segments};
-use crate::store::RecordKey;
 
 impl Executor {
     /// Does what the control thread asks for; whether held commands are to be tried again.

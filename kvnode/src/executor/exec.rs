@@ -6,11 +6,11 @@ use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
 use resp::redis::{PasswordCheck, Transaction, Watched, may_be_queued};
 use shard_api::router_protocol::parse_exec;
+use store::RecordKey;
 
 use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
 use crate::command::connection::Session;
 use crate::command::{self, Failure, Keyspace as _, Reply};
-use crate::store::RecordKey;
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 

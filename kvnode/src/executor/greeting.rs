@@ -3,12 +3,12 @@
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
 use shard_api::router_protocol::{Hello, Welcome};
+use store::Durability;
 
 use super::{Executor, Identity};
 use crate::Access;
 use crate::command::connection::Session;
 use crate::command::{Failure, Reply};
-use crate::store::Durability;
 
 impl Executor {
     /// The same, for those alone who show what is asked for.

@@ -8,6 +8,7 @@ use resp::commands::{CommandSpec, Id, Spread, check_key_length};
 use resp::redis::crossslot;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 use shard_api::router_protocol::Refusal;
+use store::RecordKey;
 
 use super::check::{check_marked, check_point};
 use super::rename_index::Renames;
@@ -15,7 +16,6 @@ use super::transaction::Capture;
 use super::{Admission, Blocked, Executor, Segments};
 use crate::command::connection::Session;
 use crate::command::{self, Failure};
-use crate::store::RecordKey;
 
 /// Everything that can keep a command from a key. It does not borrow the records, so that a script
 /// can check a key while it runs.

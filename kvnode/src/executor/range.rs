@@ -4,13 +4,13 @@ use bytes::Bytes;
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
 use shard_api::router_protocol::Refusal;
+use store::{BatchNo, RecordHead, StoreError};
 
 use super::check::check_marked;
 use super::keys::check_captures;
 use super::{Blocked, Executor, Verdict};
 use crate::command::connection::Session;
 use crate::command::{Failure, Keyspace as _, Piece, PieceKind};
-use crate::store::{BatchNo, RecordHead, StoreError};
 
 /// How many records one piece looks at, whatever its limit says: a few milliseconds of work.
 pub(super) const MAX_PIECE_RECORDS: usize = 2_048;

@@ -8,13 +8,13 @@ use renaming::{Answer, Current, Effect, Intents, Request, Step};
 use resp::Command;
 use resp::commands::check_key_length;
 use ring::{HashTags, KeyHash};
+use store::{Record, RecordKey, StoreError};
 
 use super::keys::Guards;
 use super::rename_index::DATABASE;
 use super::{Blocked, Executor, Transaction, Verdict};
 use crate::command::connection::Session;
 use crate::command::{Entry, Failure, Keyspace as _, Value};
-use crate::store::{Record, RecordKey, StoreError};
 
 /// The expiry time of intents, which is never reached and which no client can set.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;

@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use renaming::{Intents, Rename};
 use ring::Point;
-
-use crate::store::RecordKey;
+use store::RecordKey;
 
 /// The database of intents. No client can select it.
 pub(super) const DATABASE: u8 = 17;

@@ -7,11 +7,11 @@ use handoff::{HandoffId, Version};
 use ring::RangeSet;
 use shard_api::router_protocol::{Replication, Stored};
 use shard_api::{TagAnswer, TagRequest};
+use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CaptureQueue, Segments};
 use crate::command::Failure;
-use crate::store::{BatchNo, RecordKey};
 
 /// Requests to the data thread; the sender side belongs to the control thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;

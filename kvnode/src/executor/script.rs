@@ -6,11 +6,11 @@ use resp::redis::parse_integer;
 use ring::Point;
 use scripting::{Host, Script, Scripts};
 use shard_api::router_protocol::Refusal;
+use store::RecordKey;
 
 use super::keys::Guards;
 use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};
 use crate::command::{self, Failure, Keyspace as _, NOT_AN_INTEGER, Reply};
-use crate::store::RecordKey;
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";

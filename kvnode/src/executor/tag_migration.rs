@@ -4,12 +4,12 @@
 use resp::commands::MAX_KEY_BYTES;
 use ring::{KeyHash, Point, RingRange, database_of};
 use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
+use store::{BatchNo, Record, RecordHead, RecordKey, StoreError};
 
 use super::check::check_point;
 use super::range::MAX_PIECE_RECORDS;
 use super::{DISK_FULL, Executor};
 use crate::command::{Failure, Keyspace as _, Value};
-use crate::store::{BatchNo, Record, RecordHead, RecordKey, StoreError};
 
 /// From so many bytes on a step takes no more keys.
 const ENOUGH_BYTES: usize = 1 << 20;

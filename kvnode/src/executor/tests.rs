@@ -21,12 +21,13 @@ use resp::redis::Facts;
 use ring::{HashTags, KeyHash, Point, RangeSet, RingRange};
 use shard_api::Claim;
 use shard_api::router_protocol::exec;
+use shell::clock::TestClock;
+use store::{Durability, Record, Store, StoreConfig};
 use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::*;
 use crate::command::show;
-use crate::store::{Durability, Record, Store, StoreConfig, TestClock};
 
 const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {

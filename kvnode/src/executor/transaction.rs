@@ -13,6 +13,7 @@ use handoff::{HandoffId, Version};
 use planted::Bug;
 use ring::RangeSet;
 use shard_api::router_protocol::Lookups;
+use store::{BatchNo, HybridClock, Op, Patience, Record, RecordKey, StoreError, Writer};
 
 use super::doubt::InDoubt;
 use super::missing_keys::MissingKeys;
@@ -20,7 +21,6 @@ use super::segments::Stats;
 use super::time_limit::TimeLimit;
 use super::{CaptureQueue, Captured};
 use crate::command::{Entry, Failure, Keyspace, Value};
-use crate::store::{BatchNo, HybridClock, Op, Patience, Record, RecordKey, StoreError, Writer};
 
 /// The time limit is checked whenever about this much has been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;

@@ -8,10 +8,10 @@ use engine::Lease;
 use resp::commands::Id;
 use ring::RingRange;
 use shard_api::router_protocol::Refusal;
+use store::BatchNo;
 
 use super::CaptureQueue;
 use crate::command::{Failure, Reply};
-use crate::store::BatchNo;
 
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range wait for a handoff to keep up; the \
     command was not applied";

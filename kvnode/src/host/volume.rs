@@ -9,6 +9,7 @@ use std::{fs, io};
 use engine::durable_file::{if_there, replace};
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
+use store::OpenError;
 
 use crate::admin::Refused;
 use crate::config::{Config, Seat};
@@ -16,7 +17,6 @@ use crate::control::STORE_DIR;
 use crate::ownership::VolumeError;
 use crate::replication::{discard_copy, found_group};
 use crate::run_error::RunError;
-use crate::store::OpenError;
 use crate::unreplicated;
 
 const FILE: &str = "host.json";

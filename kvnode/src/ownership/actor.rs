@@ -13,13 +13,13 @@ use handoff::{Decisions, HandoffId, Refusal, SourceState, TargetEvent, TargetSta
 use parking_lot::Mutex;
 use ring::RingDocument;
 use shard_api::{NodeState, Peers};
+use store::{BatchNo, HybridClock, Store};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep_until};
 
 use super::messages::{ChangeError, Message, Outcome, Reply};
 use super::{DriverCommand, Drivers, Mailbox, Ownership, Progress, RingReader, recorded, views};
 use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
-use crate::store::{BatchNo, HybridClock, Store};
 use changes::Preparation;
 use trimming::Trims;
 

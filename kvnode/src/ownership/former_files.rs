@@ -13,9 +13,9 @@ use std::path::Path;
 use engine::durable_file::if_there;
 use handoff::Decisions;
 use serde::Deserialize;
+use store::{Fact, Store};
 
 use super::volume::VolumeError;
-use crate::store::{Fact, Store};
 
 const FILES: [&str; 2] = ["decisions.a", "decisions.b"];
 const FORMAT: u8 = 1;

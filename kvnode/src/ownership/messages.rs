@@ -6,9 +6,8 @@ use handoff::{
 };
 use ring::{RangeSet, RingDocument};
 use shard_api::{NodeState, Request};
+use store::BatchNo;
 use tokio::sync::oneshot;
-
-use crate::store::BatchNo;
 
 /// Why a request was not done.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,10 +5,10 @@ use std::path::Path;
 
 use handoff::{ClusterId, Decisions, Incarnation, Server};
 use shell::rng::Rng;
+use store::{Fact, Store, StoreError};
 
 use super::former_files;
 use super::volume::VolumeError;
-use crate::store::{Fact, Store, StoreError};
 
 /// The decisions of this directory and its store; for one that was never used, those of a new
 /// incarnation. The directory is locked by the caller.

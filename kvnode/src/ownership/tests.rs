@@ -4,11 +4,11 @@ use std::fs;
 
 use handoff::{ClusterId, Decisions, Head};
 use shell::rng::OsRng;
+use store::{Durability, Fact, Store, StoreConfig};
 use tempfile::TempDir;
 
 use super::volume::VolumeError;
 use super::{open_decisions, recorded};
-use crate::store::{Durability, Fact, Store, StoreConfig};
 
 /// Two decisions as releases up to store format 5 wrote them, the newer one of number 9.
 const FORMER: &[u8] = include_bytes!("fixtures/decisions-v1.bin");

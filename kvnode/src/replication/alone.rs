@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use consensus::{ServerCopy, TICK};
 use engine::ends_process;
+use store::{OpenError, StoreConfig};
 
 use super::storage::CopyDisk;
 use crate::run_error::RunError;
-use crate::store::{OpenError, StoreConfig};
 
 /// Makes the copy in this directory, which is locked, the only one. Unless it `gives_up` the
 /// others, it has to be alone in its group. If not, they may have what is missing here.

@@ -12,13 +12,13 @@ use parking_lot::Mutex;
 use shard_api::{Access, Secret};
 use shell::blocking::{self, Interrupted};
 use shell::net::{BoundedListener, StreamListener, connect_near};
+use store::StoreError;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
 
 use super::storage::{CopyDisk, CopyFiles};
 use super::wire::{Frame, Malformed, Report};
 use crate::config::{Config, CopiesConfig, Seat};
-use crate::store::StoreError;
 use crate::transfer::{Link, LinkError};
 
 /// Connections at a time; more would be no copies.

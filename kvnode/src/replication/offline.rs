@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use engine::ends_process;
 use shell::clock::SystemClock;
+use store::{OpenError, Store};
 
 use super::storage::{CopyDisk, Holds, holds};
 use super::{alone, storage};
@@ -12,7 +13,6 @@ use crate::config::{Config, Seat};
 use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
-use crate::store::{OpenError, Store};
 
 /// Makes this data directory the only member of a new group, with all that it has: as a server of
 /// one copy, as a copy of another group, or nothing. May be repeated.

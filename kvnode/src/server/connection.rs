@@ -13,6 +13,7 @@ use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING, exec};
 use shell::budget::{Excess, Kept, Share};
 use shell::net::{Stream, close};
+use store::BatchNo;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until};
@@ -23,7 +24,6 @@ use super::walk::walk;
 use crate::command::Reply;
 use crate::command::connection::Session;
 use crate::executor::{Hold, PublishedView, Verdict};
-use crate::store::BatchNo;
 
 /// How much is read at once.
 const READ_BYTES: usize = 16 << 10;

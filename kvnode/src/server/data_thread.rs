@@ -8,6 +8,7 @@ use resp::redis::Facts;
 use shell::budget::Budget;
 use shell::drain::DrainToken;
 use shell::open_files::{self, Purpose};
+use store::{BatchNo, Durability, Patience};
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
@@ -15,7 +16,6 @@ use super::lone_writer::LoneWriter;
 use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
-use crate::store::{BatchNo, Durability, Patience};
 
 /// See the module.
 pub(super) struct DataThread {

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::store::Patience;
+use store::Patience;
 
 /// So many batches in a row have to be alone.
 const MIN_STREAK: u16 = 16;

@@ -4,8 +4,7 @@
 use std::collections::VecDeque;
 
 use bytes::{Buf as _, BytesMut};
-
-use crate::store::BatchNo;
+use store::BatchNo;
 
 /// An empty buffer that has grown past this is given back.
 const KEPT_CAPACITY_BYTES: usize = 64 << 10;

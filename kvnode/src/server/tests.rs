@@ -17,6 +17,7 @@ use ring::RingRange;
 use shell::clock::SystemClock;
 use shell::drain::Drain;
 use shell::net::{TcpStream, connect};
+use store::{RecordKey, Store};
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::oneshot;
@@ -28,7 +29,6 @@ use crate::control::{self, Opened};
 use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
 use crate::metrics::Metrics;
 use crate::ownership::RingSource;
-use crate::store::{RecordKey, Store};
 
 /// The data thread of a server, over a store in memory.
 struct Harness {

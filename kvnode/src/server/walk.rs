@@ -6,6 +6,7 @@ use resp::redis::{cursor_at, parse_cursor};
 use resp::{Command, is_keyword};
 use ring::{Point, RingRange};
 use shell::rng::{OsRng, Rng as _};
+use store::BatchNo;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -13,7 +14,6 @@ use super::data_thread::DataThread;
 use crate::command::connection::Session;
 use crate::command::{Failure, Glob, Piece, PieceKind, Reply, SYNTAX_ERROR, ScanOptions};
 use crate::executor::{Hold, PieceDone, Segments, Verdict};
-use crate::store::BatchNo;
 
 /// How many records a piece looks at.
 const PIECE_RECORDS: usize = 512;

@@ -16,6 +16,7 @@ use shard_api::{
     ServerAddresses,
 };
 use shell::rng::{OsRng, Rng as _};
+use store::{Durability, StoreConfig};
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::{Notify, oneshot};
@@ -25,7 +26,6 @@ use crate::app::{self, Listeners, Parts};
 use crate::config::{Addresses, Config};
 use crate::ownership::RingSource;
 use crate::run_error::RunError;
-use crate::store::{Durability, StoreConfig};
 use crate::unreplicated;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);

@@ -6,11 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use handoff::ClusterId;
+use store::{Durability, RecordKey, StoreConfig};
 
 use crate::config::{Addresses, Config};
 use crate::control::Opened;
 use crate::ownership::RingSource;
-use crate::store::{Durability, RecordKey, StoreConfig};
 use crate::unreplicated;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures/server_of_format_5");

@@ -8,10 +8,10 @@ use handoff::{Cursor, Version};
 use planted::Bug;
 use ring::{Point, RangeSet, RingRange};
 use shell::clock::{Clock as _, SystemClock, thread_time};
+use store::{Record, RecordHead, RecordKey, Store, StoreError};
 use tokio::sync::mpsc;
 
 use super::wire::RECORD_OVERHEAD_BYTES;
-use crate::store::{Record, RecordHead, RecordKey, Store, StoreError};
 use crate::store_work;
 
 /// Records that a piece looks at, sent or not.

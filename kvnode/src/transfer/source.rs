@@ -13,6 +13,7 @@ use handoff::{HandoffId, Moved, SourceEffect, SourceEvent, SourceFacts, SourceSt
 use parking_lot::Mutex;
 use shard_api::{Count, Peers, SAMPLED_RECORDS};
 use shell::net::connect;
+use store::BatchNo;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,7 +21,6 @@ use super::Context;
 use super::link::Link;
 use super::wire::{Hello, Standing, ToTarget};
 use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutcome};
-use crate::store::BatchNo;
 use crate::store_work;
 use capture::Capture;
 

@@ -7,11 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use shell::clock::thread_time;
+use store::{StoreError, Trimmed};
 use tokio::time::{Instant, timeout};
 
 use super::Context;
 use crate::ownership::{Message, TrimJob};
-use crate::store::{StoreError, Trimmed};
 use crate::store_work;
 
 /// The longest sleep between two looks at whether to stop.

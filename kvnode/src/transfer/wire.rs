@@ -9,8 +9,7 @@ use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Server, Version};
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
-
-use crate::store::RecordKey;
+use store::RecordKey;
 
 /// The version of all frames.
 pub(crate) const WIRE_VERSION: u8 = 1;

@@ -22,7 +22,7 @@ pub const TARGETS: [Target; 19] = [
     ("dump", kvnode::fuzzing::dump),
     ("handoff_frames", kvnode::fuzzing::frames),
     ("kvcluster", operator::fuzzing::cluster),
-    ("record", kvnode::fuzzing::record),
+    ("record", store::fuzzing::record),
     ("refusal", router::fuzzing::refusal),
     ("rename", renames::forms),
     ("reply_decode", codec::reply_decode),

@@ -5,10 +5,10 @@ use std::hint::black_box;
 
 use bytes::Bytes;
 use kvnode::hot_paths::{Chunk, Node};
-use kvnode::store::{Kind, Record, RecordKey};
 use resp::Command;
 use resp::redis::Transaction;
 use shard_api::router_protocol;
+use store::{Kind, Record, RecordKey};
 use tempfile::TempDir;
 
 use crate::inputs::{self, N_INPUTS, VALUE, each};

@@ -41,9 +41,9 @@ pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
         Bug::GrantOfOtherRing => &[Unit("handoff"), Search("change-after-loss")],
         Bug::RequestForOtherVolume => &[Unit("handoff"), Search("late-receive")],
         Bug::FenceOnlyFirstNode => &[Unit("rebalance")],
-        Bug::AckBeforeFsync => &[Unit("kvnode::store::tests::pipeline"), Search("stream")],
+        Bug::AckBeforeFsync => &[Unit("store::tests::pipeline"), Search("stream")],
         Bug::DelNotTransferred => &[Unit("kvnode::executor"), Search("stream")],
-        Bug::DeltaNewestByArrival => &[Unit("kvnode::store::tests::heads"), Search("overtaken")],
+        Bug::DeltaNewestByArrival => &[Unit("store::tests::heads"), Search("overtaken")],
         Bug::TargetServesOnFirstBatch | Bug::TtlLostInTransfer => &[Unit("kvnode::transfer")],
         Bug::DropWritesDuringCopy
         | Bug::ExecIgnoresWatch

@@ -1,5 +1,6 @@
+use store::MAX_KEY_BYTES;
+
 use super::*;
-use crate::store::MAX_KEY_BYTES;
 
 #[test]
 fn every_answer_waits_for_the_write_that_it_depends_on() {

@@ -5,8 +5,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use engine::{Change, Engine, Table, encode_changes};
 use serde::{Deserialize, Serialize};
-
-use crate::store::StoreError;
+use store::StoreError;
 
 /// In [`Table::Meta`], in entries alone. The value is the upper halves of the first and the last
 /// point, big-endian.

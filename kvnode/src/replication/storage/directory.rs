@@ -7,10 +7,10 @@ use std::{fs, io};
 use engine::durable_file::{if_there, sync_dir};
 use engine::format::{self, ENGINE_DIR};
 use shell::clock::{Clock as _, SystemClock};
+use store::OpenError;
 
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
-use crate::store::OpenError;
 
 /// Holds files of other copies while they arrive.
 pub(super) const INCOMING_DIR: &str = "incoming";

@@ -19,6 +19,7 @@ use engine::{
 };
 use planted::Bug;
 use shell::rng::{OsRng, Rng as _};
+use store::{Durability, OpenError, StoreConfig, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::audit::{self, AUDIT_KEY, Digest};
@@ -29,7 +30,6 @@ use super::leader::{CopiedEngine, Proposal};
 use super::power_cut;
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
-use crate::store::{Durability, OpenError, StoreConfig, StoreError};
 
 /// In [`Table::Meta`]: the members of the group.
 const MEMBERS_KEY: &[u8] = b"members";

@@ -6,8 +6,7 @@ use std::sync::Arc;
 
 use engine::{Checkpoint, DiskEngine, Engine as _, Piece, Staging};
 use shell::rng::{OsRng, Rng as _};
-
-use crate::store::StoreError;
+use store::StoreError;
 
 /// See the module. All but [`CopyFiles::n_bytes`] waits for the disk.
 #[derive(Clone)]

@@ -11,11 +11,11 @@ use engine::{
 };
 use parking_lot::Mutex;
 use planted::Bug;
+use store::{Durability, StoreError};
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::entries::barrier;
 use super::read_watch::ReadWatch;
-use crate::store::{Durability, StoreError};
 
 /// An entry for the common log.
 pub(crate) struct Proposal {

@@ -5,8 +5,7 @@ use std::path::Path;
 use std::{fs, io};
 
 use engine::durable_file::{if_there, replace};
-
-use crate::store::Durability;
+use store::Durability;
 
 const FILE: &str = "UNSYNCED";
 /// Differs after each start of a machine. Where the system lacks it, a power cut goes unnoticed.

@@ -11,12 +11,11 @@ use consensus::{
 };
 use engine::{Change, Engine as _, OnFailure, Table, encode_changes};
 use ring::RingRange;
+use shell::clock::TestClock;
+use store::{Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError};
 
 use super::*;
 use crate::config::Seat;
-use crate::store::{
-    Durability, HybridClock, Kind, Op, Record, RecordKey, Store, StoreConfig, StoreError, TestClock,
-};
 use crate::tests::former_directory::copy_directory;
 
 type Model = BTreeMap<RecordKey, Record>;
@@ -187,7 +186,7 @@ fn an_empty_journal_between_others_outlives_each_start() {
 
 #[test]
 fn stores_of_former_formats_lose_nothing_as_replicas() {
-    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/store/tests/fixtures");
+    let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store/src/tests/fixtures");
     for fixture in ["format_2", "format_3", "format_4"] {
         let dir = tempfile::tempdir().unwrap();
         copy_directory(&fixtures.join(fixture), dir.path());

@@ -1,10 +1,10 @@
 use std::time::Duration;
 
 use resp::Value;
+use store::{Durability, StoreConfig};
 
 use super::{config, frozen, serving, with_server, without};
 use crate::config::Config;
-use crate::store::{Durability, StoreConfig};
 
 #[test]
 fn pipelines_are_answered_in_order() {
@@ -220,7 +220,7 @@ fn commands_run_although_their_client_has_closed_without_reading() {
 
 #[test]
 fn a_step_of_a_rename_is_answered_after_its_fsync_whatever_the_durability() {
-    let store = crate::store::StoreConfig::small(crate::store::Durability::EverySec);
+    let store = store::StoreConfig::small(store::Durability::EverySec);
     with_server(Config { store, ..config() }, async |server| {
         let mut client = server.connect().await;
         server.engine.faults().holds_syncs = true;

@@ -2,9 +2,9 @@ use std::sync::Arc;
 
 use engine::FaultyEngine;
 use ring::RingRange;
+use store::{Durability, Kind, Op, Record, StoreConfig};
 
 use super::*;
-use crate::store::{Durability, Kind, Op, Record, StoreConfig};
 
 const VERSION: Version = 7;
 

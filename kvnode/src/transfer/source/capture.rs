@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
+use store::BatchNo;
 use tokio::sync::oneshot;
 
 use super::Context;
 use crate::executor::{CaptureQueue, ControlRequest, OpenedCapture};
 use crate::ownership::Message;
-use crate::store::BatchNo;
 
 pub(super) struct Capture {
     queue: Arc<CaptureQueue>,

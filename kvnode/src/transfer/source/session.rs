@@ -7,13 +7,13 @@ use anyhow::{Context as _, anyhow};
 use bytes::Bytes;
 use handoff::{Cursor, Moved, SourceEffect, SourceEvent, SourceState, StreamStatus, Version};
 use ring::Point;
+use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval};
 
 use super::{Driver, MIN_BACKOFF, capture};
 use crate::executor::CaptureQueue;
 use crate::ownership::{ChangeError, SourceOutcome};
-use crate::store::{BatchNo, RecordKey};
 use crate::store_work;
 use crate::transfer::link::{Link, LinkError};
 use crate::transfer::scan::{self, Piece};

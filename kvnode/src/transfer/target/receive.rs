@@ -8,11 +8,11 @@ use bytes::Bytes;
 use handoff::{Cursor, Moved, TargetEvent, TargetFacts, TargetState};
 use planted::Bug;
 use ring::{Point, RangeSet};
+use store::RecordKey;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use super::Driver;
-use crate::store::RecordKey;
 use crate::store_work;
 use crate::transfer::link::{Link, LinkError};
 use crate::transfer::wire::{End, LENGTH_BYTES, Received, ToSource, ToTarget};

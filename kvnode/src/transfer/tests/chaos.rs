@@ -7,9 +7,9 @@ use handoff::HandoffId;
 use ring::{Point, RangeSet, RingRange};
 use shard_api::{Phase, Role};
 use shell::rng::{OsRng, Rng as _};
+use store::Durability;
 
 use super::writer::{check_all, write};
-use crate::store::Durability;
 use crate::tests::cluster::{Cluster, terms};
 
 const NAMES: [&str; 3] = ["a", "b", "c"];

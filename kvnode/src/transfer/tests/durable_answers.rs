@@ -3,8 +3,8 @@
 use std::fs;
 
 use shard_api::{Change, Request};
+use store::Durability;
 
-use crate::store::Durability;
 use crate::tests::cluster::Cluster;
 
 /// How often a state is asked for while terms are being recorded.

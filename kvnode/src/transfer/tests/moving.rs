@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ring::RangeSet;
 use shard_api::{Change, Phase, Secret};
+use store::Durability;
 
 use super::writer::{Known, check_all, write};
-use crate::store::Durability;
 use crate::tests::client::Client;
 use crate::tests::cluster::{Cluster, PATIENCE};
 

@@ -1,16 +1,15 @@
 //! Shell. A server, while it has a disk.
 
-use std::net::Ipv4Addr;
-use std::rc::Rc;
-use std::sync::Arc;
-use std::time::Duration;
+use std::net::{Ipv4Addr};
+use std::rc::{Rc};
+use std::sync::{Arc};
+use std::time::{Duration};
 
-use kvnode::simulated::Outside;
-use kvnode::store::{Durability, StoreConfig};
-use kvnode::{Addresses, Config, HandoffLimits, RingSource};
+use kvnode::simulated::{Outside};
+use kvnode::{Durability, StoreConfig, Addresses, Config, HandoffLimits, RingSource};
 
 use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any};
-use crate::clock::HostClock;
+use crate::clock::{HostClock};
 use crate::stage::{CLUSTER, Stage};
 
 /// Runs until it crashes.

@@ -6,9 +6,9 @@ use std::net::TcpListener;
 use handoff::{Cursor, Moved};
 use ring::{Point, RangeSet};
 use shard_api::Phase;
+use store::{Durability, Record};
 
 use super::{ID, Peer, stranger, with_stranger};
-use crate::store::{Durability, Record};
 use crate::tests::cluster::{CLUSTER, Cluster};
 use crate::transfer::HandoffLimits;
 use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use handoff::{Cursor, HandoffId, Incarnation, Server};
 use ring::{Point, RangeSet, RingRange};
 use shard_api::{Phase, Secret};
+use store::{Durability, Record, RecordKey};
 
 use super::{EPOCH, ID, Peer, stranger, with_stranger};
-use crate::store::{Durability, Record, RecordKey};
 use crate::tests::cluster::{CLUSTER, Cluster, terms};
 use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};
 
@@ -78,7 +78,7 @@ impl FakeSource {
 
 fn record(key: &str, version: u64, value: Option<&str>) -> (RecordKey, Bytes) {
     let value = value.map(|value| Bytes::copy_from_slice(value.as_bytes()));
-    let record = Record { version, expiry_ms: None, kind: crate::store::Kind::String, value };
+    let record = Record { version, expiry_ms: None, kind: store::Kind::String, value };
     (RecordKey::new(key.as_bytes()), record.encode())
 }
 

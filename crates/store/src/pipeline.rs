@@ -28,7 +28,7 @@ const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 
 /// How long the data thread may wait for a batch that it seals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub enum Patience {
     /// For a write to the page cache.
     None,
     /// For its fsync as well: nobody else has work for it.
@@ -36,7 +36,7 @@ pub(crate) enum Patience {
 }
 
 /// What store, writer and committer threads share.
-pub(crate) struct Pipeline {
+pub struct Pipeline {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) records: Records,
     lease: Option<Arc<Lease>>,
@@ -83,54 +83,59 @@ impl Pipeline {
     }
 
     /// When a write may be answered.
-    pub(crate) const fn durability(&self) -> Durability {
+    #[inline]
+    pub const fn durability(&self) -> Durability {
         self.durability
     }
 
     /// Batches of the writer up to this one may be answered.
-    pub(crate) fn released(&self) -> BatchNo {
+    #[inline]
+    pub fn released(&self) -> BatchNo {
         self.released_no.load(Ordering::Acquire)
     }
 
     /// Batches of the writer up to this one are on disk.
-    pub(crate) fn durable(&self) -> BatchNo {
+    #[inline]
+    pub fn durable(&self) -> BatchNo {
         *self.durable.borrow()
     }
 
     /// [`Pipeline::released`] to wait for.
-    pub(crate) fn released_watch(&self) -> watch::Receiver<BatchNo> {
+    pub fn released_watch(&self) -> watch::Receiver<BatchNo> {
         self.released.subscribe()
     }
 
     /// [`Pipeline::durable`] to wait for.
-    pub(crate) fn durable_watch(&self) -> watch::Receiver<BatchNo> {
+    pub fn durable_watch(&self) -> watch::Receiver<BatchNo> {
         self.durable.subscribe()
     }
 
     /// Until when it may answer, where others could take the place of this server.
-    pub(crate) const fn lease(&self) -> Option<&Arc<Lease>> {
+    #[inline]
+    pub const fn lease(&self) -> Option<&Arc<Lease>> {
         self.lease.as_ref()
     }
 
     /// Reads of stored data that failed.
-    pub(crate) fn read_failures(&self) -> ReadFailures {
+    pub fn read_failures(&self) -> ReadFailures {
         self.engine.read_failures()
     }
 
     /// What the volume has left for data.
-    pub(crate) fn free_bytes(&self) -> Result<u64, StoreError> {
+    pub fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.disk.left_bytes(&*self.engine)?.unwrap_or(0))
     }
 
     /// Whether writes that grow the store are to be refused, because the free space has fallen
     /// below the reserve. Cheap: looks at the volume a few times a second.
-    pub(crate) fn is_disk_full(&self) -> bool {
+    #[inline]
+    pub fn is_disk_full(&self) -> bool {
         self.disk.is_full(&*self.engine)
     }
 
     /// Has what was deleted leave the disk where that is full. To be called about once a second;
     /// the work is done in the background.
-    pub(crate) fn manage_space(&self) -> Result<(), StoreError> {
+    pub fn manage_space(&self) -> Result<(), StoreError> {
         self.engine.manage_space(self.is_disk_full())
     }
 
@@ -223,7 +228,7 @@ impl Pipeline {
     }
 
     /// Everything committed before, and every batch sealed before, is on disk after. Blocks.
-    pub(crate) fn sync(&self) -> Result<(), StoreError> {
+    pub fn sync(&self) -> Result<(), StoreError> {
         let mut queue = self.queue.lock();
         if queue.is_clean() && queue.failed.is_none() {
             return Ok(());
@@ -240,7 +245,7 @@ impl Pipeline {
     }
 
     /// Asks for a sync soon; [`Pipeline::durable_watch`] tells when.
-    pub(crate) fn request_sync(&self) {
+    pub fn request_sync(&self) {
         let mut queue = self.queue.lock();
         if !queue.is_clean() {
             queue.n_wanted += 1;
@@ -281,8 +286,7 @@ impl Pipeline {
     }
 
     /// Commits and syncs what is to be committed and synced by now, where no thread does.
-    #[cfg(any(test, feature = "simulation"))]
-    pub(crate) fn step(&self) {
+    pub fn step(&self) {
         let queue = self.queue.lock();
         let rest = queue.next_work_in(Instant::now()).filter(|_| queue.failed.is_none());
         drop(queue);

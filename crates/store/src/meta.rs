@@ -10,7 +10,7 @@ const NOTE_PREFIX: &[u8] = b"note/";
 
 /// What is known of the server that has the store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fact {
+pub enum Fact {
     /// What it has decided about the ranges of the ring.
     Decisions,
     /// Versions below this one may have been given.
@@ -31,23 +31,23 @@ impl Fact {
 
 impl Store {
     /// What was recorded last.
-    pub(crate) fn fact(&self, fact: Fact) -> Result<Option<Bytes>, StoreError> {
+    pub fn fact(&self, fact: Fact) -> Result<Option<Bytes>, StoreError> {
         self.engine.get(Table::Meta, fact.key())
     }
 
     /// Records a fact. On disk when this returns, with all that was committed before. Blocks.
-    pub(crate) fn record(&self, fact: Fact, value: Bytes) -> Result<(), StoreError> {
+    pub fn record(&self, fact: Fact, value: Bytes) -> Result<(), StoreError> {
         self.change(|_| Ok(vec![Change::Put(Table::Meta, fact.key().into(), value)]))?;
         self.sync()
     }
 
     /// The note of this name.
-    pub(crate) fn note(&self, name: &[u8]) -> Result<Option<Bytes>, StoreError> {
+    pub fn note(&self, name: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.engine.get(Table::Meta, &note_key(name))
     }
 
     /// Removes the note of this name, if there is one.
-    pub(crate) fn remove_note(&self, name: &[u8]) -> Result<(), StoreError> {
+    pub fn remove_note(&self, name: &[u8]) -> Result<(), StoreError> {
         self.change(|_| Ok(vec![Change::Remove(Table::Meta, note_key(name))]))
     }
 }

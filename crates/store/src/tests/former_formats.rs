@@ -10,7 +10,7 @@ use std::fs;
 
 use super::*;
 
-const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/store/tests/fixtures");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures");
 const LONG_BYTES: usize = 2_000;
 
 /// Copies a directory with all that is in it.

@@ -36,6 +36,7 @@ impl Records {
     }
 
     /// The encoded record.
+    #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let Some(record) = self.engine.get(Table::Records, key)? else { return Ok(None) };
         if record.len() < LARGE_VALUE_BYTES || !self.has_heads() {
@@ -106,6 +107,7 @@ impl Records {
         changes
     }
 
+    #[inline]
     fn has_heads(&self) -> bool {
         self.has_heads.load(Ordering::Acquire)
     }

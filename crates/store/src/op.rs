@@ -9,7 +9,7 @@ const ENTRY_OVERHEAD_BYTES: usize = 200;
 
 /// One change to a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Op {
+pub enum Op {
     /// Set the encoded record.
     Put(RecordKey, Bytes),
     /// The same where only the head differs from the record that is there, which has this expiry.
@@ -21,14 +21,16 @@ pub(crate) enum Op {
 
 impl Op {
     /// The key that it changes.
-    pub(crate) const fn key(&self) -> &RecordKey {
+    #[inline]
+    pub const fn key(&self) -> &RecordKey {
         match self {
             Self::Put(key, _) | Self::PutHead(key, ..) | Self::Remove(key) => key,
         }
     }
 
     /// The encoded record that is there after it.
-    pub(crate) const fn record(&self) -> Option<&Bytes> {
+    #[inline]
+    pub const fn record(&self) -> Option<&Bytes> {
         match self {
             Self::Put(_, record) | Self::PutHead(_, record, _) => Some(record),
             Self::Remove(_) => None,
@@ -37,12 +39,13 @@ impl Op {
 
     /// About the bytes that it takes in memory, and at least those that it takes in the journal,
     /// where the expiry index may hold its key twice more.
-    pub(crate) fn n_bytes(&self) -> usize {
+    #[inline]
+    pub fn n_bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES + 3 * self.key().as_bytes().len() + self.record().map_or(0, Bytes::len)
     }
 
     /// One operation for this one and the next one on its key.
-    pub(crate) fn followed_by(&self, next: Self) -> Self {
+    pub fn followed_by(&self, next: Self) -> Self {
         match (self, next) {
             // The value is not written yet.
             (Self::Put(..), Self::PutHead(key, record, _)) => Self::Put(key, record),

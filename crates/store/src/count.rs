@@ -9,7 +9,7 @@ use super::{RecordKey, Store, StoreError};
 impl Store {
     /// Counts what is committed in the ranges: so many records, but at least those of one point.
     /// Shows each live one.
-    pub(crate) fn count_some(
+    pub fn count_some(
         &self,
         ranges: &RangeSet,
         now_ms: u64,
@@ -41,7 +41,7 @@ impl Store {
     }
 
     /// The highest version of any record, by a look at all of them.
-    pub(crate) fn max_version(&self) -> Result<u64, StoreError> {
+    pub fn max_version(&self) -> Result<u64, StoreError> {
         self.scan(RingRange::FULL, None).try_fold(0, |highest, entry| {
             let version = RecordHead::decode(&entry?.1).map_or(0, |head| head.version);
             Ok(highest.max(version))

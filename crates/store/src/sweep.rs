@@ -43,7 +43,7 @@ pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> 
 
 impl Store {
     /// The keys of the index entries from this expiry on. Their records may be gone.
-    pub(crate) fn indexed_from(
+    pub fn indexed_from(
         &self,
         expiry_ms: u64,
     ) -> impl Iterator<Item = Result<RecordKey, StoreError>> + use<> {
@@ -54,7 +54,7 @@ impl Store {
     }
 
     /// Drops the stale ones among these entries, for an expiry that never comes due.
-    pub(crate) fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
+    pub fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
         let after = Some(Bytes::copy_from_slice(&expiry_ms.to_be_bytes()));
         let mut sweeper = Sweeper { store: self.clone(), after };
         while sweeper.prune(MAX_PRUNED_ENTRIES)? {}
@@ -64,29 +64,29 @@ impl Store {
 
 /// What a look at the index found.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Due {
+pub struct Due {
     /// Keys whose committed record has expired. They are to be looked at again by the executor,
     /// which may have overwritten them since, or may not be allowed to remove them.
-    pub(crate) keys: Vec<RecordKey>,
+    pub keys: Vec<RecordKey>,
     /// Whether there may be more due now.
-    pub(crate) has_more: bool,
+    pub has_more: bool,
 }
 
 /// Goes through all due entries of the index, piece by piece, then begins again; so entries that
 /// nobody may remove at the moment do not hide those behind them.
-pub(crate) struct Sweeper {
+pub struct Sweeper {
     store: Store,
     after: Option<Bytes>,
 }
 
 impl Sweeper {
     /// One that begins with the soonest expiry.
-    pub(crate) const fn new(store: Store) -> Self {
+    pub const fn new(store: Store) -> Self {
         Self { store, after: None }
     }
 
     /// The next piece: a look at `limit` entries at most.
-    pub(crate) fn next(&mut self, now_ms: u64, limit: usize) -> Result<Due, StoreError> {
+    pub fn next(&mut self, now_ms: u64, limit: usize) -> Result<Due, StoreError> {
         let end = now_ms.saturating_add(1).to_be_bytes();
         // The time may have fallen since.
         let after = self.after.as_deref().filter(|after| **after < end[..]);
@@ -111,14 +111,14 @@ impl Sweeper {
     }
 
     /// Whether most entries are stale, given the number of live records that have an expiry.
-    pub(crate) fn is_mostly_stale(&self, n_expiring: u64) -> bool {
+    pub fn is_mostly_stale(&self, n_expiring: u64) -> bool {
         let enough = n_expiring.saturating_add(n_expiring.max(MIN_STALE_ENTRIES));
         let entries = self.store.engine.scan(Table::Expiry, Bound::Unbounded, Bound::Unbounded);
         entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
     }
 
     /// Drops the stale ones among the next `limit` entries, due or not; whether more may follow.
-    pub(crate) fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
+    pub fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
         let after = self.after.take();
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.store.engine.scan(Table::Expiry, from, Bound::Unbounded);

@@ -1,4 +1,4 @@
-//! Shell. The records of one server on disk.
+//! Shell. The records of one shard on disk: values with versions and TTLs, sorted by ring point.
 //!
 //! [`Store`] reads and writes committed data from any thread; [`Writer`] is the data thread's way
 //! in: it sees its own writes at once and says when they are safe. Both are blocking and know
@@ -10,6 +10,8 @@ mod commit_queue;
 mod count;
 mod delete;
 mod disk_watch;
+#[doc(hidden)]
+pub mod fuzzing;
 mod group_commit;
 mod meta;
 mod op;
@@ -35,29 +37,26 @@ use engine::{DiskEngine, Engine, OnFailure, ends_process, fatal};
 use ring::RingRange;
 
 pub use engine::{Durability, OpenError, StoreConfig, StoreError};
-pub use record::{Kind, Record, RecordKey};
+pub use record::{Kind, MAX_KEY_BYTES, Record, RecordError, RecordHead, RecordKey};
 
-pub(crate) use clock::{HybridClock, unix_ms_of};
-pub(crate) use delete::Trimmed;
-pub(crate) use meta::Fact;
-pub(crate) use op::Op;
-pub(crate) use pipeline::Patience;
-pub(crate) use record::{MAX_KEY_BYTES, RecordHead};
-pub(crate) use sweep::{Due, Sweeper};
-#[cfg(test)]
-pub(crate) use tests::TestClock;
-pub(crate) use writer::Writer;
+pub use apply::Applied;
+pub use clock::{HybridClock, unix_ms_of};
+pub use delete::Trimmed;
+pub use meta::Fact;
+pub use op::Op;
+pub use pipeline::{Patience, Pipeline};
+pub use sweep::{Due, Sweeper};
+pub use writer::{Writer, WriterScan};
 
-use pipeline::Pipeline;
 use record::key_range;
 
 /// The number of a batch of writes; batches are committed in order. 0 is before the first one.
-pub(crate) type BatchNo = u64;
+pub type BatchNo = u64;
 
 /// The records on disk. Cheap to clone; the last clone that goes brings everything to disk. How
 /// that is done and waited for is up to the [`Pipeline`].
 #[derive(Clone)]
-pub(crate) struct Store(Arc<Inner>);
+pub struct Store(Arc<Inner>);
 
 struct Inner {
     pipeline: Arc<Pipeline>,
@@ -67,7 +66,7 @@ struct Inner {
 
 impl Store {
     /// Opens or creates the store in this directory. A failure in the background ends the process.
-    pub(crate) fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
+    pub fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
         let prepared = format::prepare(dir, Use::Alone)?;
         let engine_dir = dir.join(format::ENGINE_DIR);
         engine::require_tables(&engine_dir, prepared.tables)?;
@@ -81,7 +80,7 @@ impl Store {
     }
 
     /// A store on any engine. Fails where a thread cannot be started.
-    pub(crate) fn with_engine(
+    pub fn with_engine(
         engine: Arc<dyn Engine>,
         config: StoreConfig,
         on_failure: OnFailure,
@@ -98,7 +97,7 @@ impl Store {
 
     /// A store that starts no thread: what waits for a disk is done when [`Pipeline::step`] is
     /// called. It ends as in a crash.
-    pub(crate) fn without_thread(engine: Arc<dyn Engine>, config: StoreConfig) -> Self {
+    pub fn without_thread(engine: Arc<dyn Engine>, config: StoreConfig) -> Self {
         let on_failure: OnFailure = Arc::new(|error| fatal(error));
         let pipeline = Arc::new(Pipeline::new(engine, config, on_failure, false));
         let has_writer = AtomicBool::new(false);
@@ -106,13 +105,14 @@ impl Store {
     }
 
     /// The writer, once.
-    pub(crate) fn writer(&self) -> Option<Writer> {
+    pub fn writer(&self) -> Option<Writer> {
         let is_first = !self.0.has_writer.swap(true, Ordering::AcqRel);
         is_first.then(|| Writer::new(self.clone()))
     }
 
     /// The committed record, expired or a tombstone as it may be.
-    pub(crate) fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
+    #[inline]
+    pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         let record = self.records.get(key.as_bytes())?;
         let decoded = record.map(|record| decode(key, record)).transpose();
         decoded.inspect_err(|error| self.engine.read_failures().note(error))
@@ -120,7 +120,7 @@ impl Store {
 
     /// The committed records of a range after a key, in point order, as of now and encoded. It
     /// holds back the engine's cleaning for as long as it lives, so take it piece by piece.
-    pub(crate) fn scan(
+    pub fn scan(
         &self,
         range: RingRange,
         after: Option<&RecordKey>,
@@ -141,7 +141,7 @@ impl Store {
 
     /// Applies all changes or none, and the index of expiries with them. Visible at once; on disk
     /// after the next [`Pipeline::sync`].
-    pub(crate) fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
+    pub fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
         self.change(|records| Ok(records.changes(ops)))
     }
 }
@@ -149,6 +149,7 @@ impl Store {
 impl Deref for Store {
     type Target = Pipeline;
 
+    #[inline]
     fn deref(&self) -> &Pipeline {
         &self.0.pipeline
     }
@@ -163,6 +164,7 @@ impl Drop for Inner {
     }
 }
 
+#[inline]
 fn decode(key: &RecordKey, bytes: Bytes) -> Result<Record, StoreError> {
     Record::decode(bytes).map_err(|error| StoreError::Corrupt(format!("{key:?}: {error}")))
 }

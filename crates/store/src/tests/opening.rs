@@ -1,7 +1,6 @@
 //! Opening a directory, and what is said where that is refused.
 
-use std::fs;
-use std::io;
+use std::{fs, io};
 
 use super::*;
 

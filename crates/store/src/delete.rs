@@ -19,18 +19,18 @@ const MAX_DELETED: u64 = 64;
 
 /// What a deletion has done so far.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Trimmed {
+pub struct Trimmed {
     /// Records deleted.
-    pub(crate) n_records: u64,
+    pub n_records: u64,
     /// Whether nothing is left to delete.
-    pub(crate) is_finished: bool,
+    pub is_finished: bool,
 }
 
 impl Store {
     /// Deletes records of the ranges whose version is at most `max_version`, in small commits.
     /// After each piece `goes_on` is told what was done so far; it may wait, and stops the work by
     /// `false`. On disk after the next [`Store::sync`].
-    pub(crate) fn delete_ranges(
+    pub fn delete_ranges(
         &self,
         ranges: &RangeSet,
         max_version: u64,

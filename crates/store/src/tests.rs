@@ -19,10 +19,8 @@ use handoff::TrimKind;
 use ring::{Point, RangeSet};
 use tokio::sync::watch;
 
-use super::apply::Applied;
 use super::sweep::Due;
 use super::*;
-pub(crate) use clock::TestClock;
 
 type Model = BTreeMap<RecordKey, Record>;
 

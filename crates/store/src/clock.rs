@@ -33,13 +33,14 @@ const MAX_UNIX_MS: u64 = 1 << 47;
 const IN_DOUBT: u64 = 1 << 63;
 
 /// When a version was given, about.
-pub(crate) const fn unix_ms_of(version: u64) -> u64 {
+pub const fn unix_ms_of(version: u64) -> u64 {
     version >> COUNTER_BITS
 }
 
-/// See the module. Cheap to clone; usable from any thread.
+/// Issues increasing versions and the time by which records expire.
+/// Cheap to clone; usable from any thread.
 #[derive(Clone)]
-pub(crate) struct HybridClock(Arc<Inner>);
+pub struct HybridClock(Arc<Inner>);
 
 struct Inner {
     store: Store,
@@ -58,7 +59,7 @@ struct Inner {
 impl HybridClock {
     /// Opens the clock of the server in this directory, which has this store. Where no limit is
     /// known it begins above the highest version there.
-    pub(crate) fn open(dir: &Path, store: &Store, wall: Arc<dyn Clock>) -> Result<Self, OpenError> {
+    pub fn open(dir: &Path, store: &Store, wall: Arc<dyn Clock>) -> Result<Self, OpenError> {
         let failed = |error: StoreError| match error {
             StoreError::Io(error) => OpenError::from_io(dir, error),
             error => OpenError::damaged(dir, error.to_string()),
@@ -89,7 +90,8 @@ impl HybridClock {
     }
 
     /// A version above every one given or seen before.
-    pub(crate) fn next_version(&self) -> u64 {
+    #[inline]
+    pub fn next_version(&self) -> u64 {
         let now = self.wall_version();
         let next = |last: u64| now.max(last.saturating_add(1));
         let given =
@@ -101,7 +103,7 @@ impl HybridClock {
 
     /// From now on versions are above this one, also after a restart. Waits for the disk where the
     /// version is above the reserved ones. Fails where no sound clock can have given it.
-    pub(crate) fn observe(&self, version: u64) -> anyhow::Result<()> {
+    pub fn observe(&self, version: u64) -> anyhow::Result<()> {
         let is_plausible = version >> COUNTER_BITS < MAX_UNIX_MS;
         anyhow::ensure!(is_plausible, "version {version} lies impossibly far in the future");
         self.0.last.fetch_max(version, Ordering::AcqRel);
@@ -111,7 +113,7 @@ impl HybridClock {
 
     /// Reserves more versions once half of them are used, so that nobody waits for the disk who
     /// needs one. To be called about once a second.
-    pub(crate) fn reserve_ahead(&self) {
+    pub fn reserve_ahead(&self) {
         // A failure shows when all are used, if it lasts until then.
         if let Err(error) = self.reserve(RESERVED / 2) {
             tracing::warn!(%error, "cannot reserve versions yet");
@@ -119,13 +121,15 @@ impl HybridClock {
     }
 
     /// The highest version given or seen.
-    pub(crate) fn last_version(&self) -> u64 {
+    #[inline]
+    pub fn last_version(&self) -> u64 {
         self.0.last.load(Ordering::Acquire)
     }
 
     /// The time by which records expire, in Unix milliseconds. It may fall: who answers that a
     /// record has expired removes it.
-    pub(crate) fn expiry_now(&self) -> u64 {
+    #[inline]
+    pub fn expiry_now(&self) -> u64 {
         let clock = &*self.0;
         let unix_ms = clock.wall.unix_ms();
         // So shortly after the last look there is no step; this spares a look at a second clock.
@@ -144,16 +148,19 @@ impl HybridClock {
     }
 
     /// Whether the wall clock shows a step that does not count yet.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    #[inline]
+    pub fn is_in_doubt(&self) -> bool {
         self.0.asked_ms.load(Ordering::Relaxed) == IN_DOUBT
     }
 
     /// How far all steps that counted have moved the time, in milliseconds; below zero it wraps
     /// around.
-    pub(crate) fn stepped_ms(&self) -> u64 {
+    #[inline]
+    pub fn stepped_ms(&self) -> u64 {
         self.0.time.lock().stepped_ms()
     }
 
+    #[inline]
     fn wall_version(&self) -> u64 {
         self.expiry_now().min(MAX_UNIX_MS - 1) << COUNTER_BITS
     }

@@ -1,47 +1,11 @@
 //! Versions grow whatever the wall clock does; the time of expiry goes with it.
 
 use std::collections::BTreeSet;
-use std::sync::atomic::AtomicU64;
-use std::time::Duration;
 
 use proptest::prelude::*;
-use shell::clock::Clock;
+use shell::clock::TestClock;
 
 use super::*;
-
-/// Time that stands still until it is told to pass. The wall clock may be off.
-#[derive(Default)]
-pub(crate) struct TestClock {
-    passed_ms: AtomicU64,
-    ahead_ms: AtomicU64,
-}
-
-impl TestClock {
-    pub(crate) fn pass(&self, ms: u64) {
-        self.passed_ms.fetch_add(ms, Ordering::SeqCst);
-    }
-
-    /// Below zero it wraps around.
-    pub(crate) fn set_ahead(&self, ms: u64) {
-        self.ahead_ms.store(ms, Ordering::SeqCst);
-    }
-
-    /// Sets the wall clock and lets so much time pass that this counts.
-    fn set(&self, unix_ms: u64) {
-        self.pass(60_000);
-        self.set_ahead(unix_ms.wrapping_sub(self.passed_ms.load(Ordering::SeqCst)));
-    }
-}
-
-impl Clock for TestClock {
-    fn unix_ms(&self) -> u64 {
-        self.passed_ms.load(Ordering::SeqCst).wrapping_add(self.ahead_ms.load(Ordering::SeqCst))
-    }
-
-    fn monotonic(&self) -> Duration {
-        Duration::from_millis(self.passed_ms.load(Ordering::SeqCst))
-    }
-}
 
 /// A data directory with the store of a server, and its wall clock.
 struct Place {

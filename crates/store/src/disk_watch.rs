@@ -40,6 +40,7 @@ impl DiskWatch {
         Ok(engine.free_bytes()?.checked_sub(self.reserve_bytes + engine.work_bytes()))
     }
 
+    #[inline]
     pub(super) fn is_full(&self, engine: &dyn Engine) -> bool {
         // Not held while the volume is asked: the data thread may come meanwhile.
         let last_look = *self.last_look.lock();

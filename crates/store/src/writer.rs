@@ -15,7 +15,7 @@ use super::{BatchNo, Op, Patience, Record, RecordKey, Store, StoreError, decode}
 /// Takes writes into the open batch. There is one, on the data thread.
 ///
 /// A batch that is neither sealed nor empty when the writer is dropped is lost.
-pub(crate) struct Writer {
+pub struct Writer {
     store: Store,
     /// Writes of batches that are not released yet: the newest one of each key.
     overlay: BTreeMap<RecordKey, Pending>,
@@ -41,13 +41,15 @@ impl Writer {
     }
 
     /// The store beneath.
-    pub(crate) const fn store(&self) -> &Store {
+    #[inline]
+    pub const fn store(&self) -> &Store {
         &self.store
     }
 
     /// The newest record of a key, and the batch on which that answer depends; 0 where it depends
     /// on none that is not released.
-    pub(crate) fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
+    #[inline]
+    pub fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.forget_released();
         let Some(pending) = self.overlay.get(key) else { return Ok((self.store.get(key)?, 0)) };
         let record = pending.record.clone().map(|record| decode(key, record)).transpose()?;
@@ -55,7 +57,8 @@ impl Writer {
     }
 
     /// Makes a change in the open batch.
-    pub(crate) fn write(&mut self, op: Op) {
+    #[inline]
+    pub fn write(&mut self, op: Op) {
         self.n_pending_bytes += op.n_bytes();
         let next =
             Pending { batch: self.open, index: self.ops.len(), record: op.record().cloned() };
@@ -72,11 +75,7 @@ impl Writer {
     }
 
     /// The newest records of a range after a key, in point order, removed ones left out.
-    pub(crate) fn scan_from(
-        &mut self,
-        range: RingRange,
-        after: Option<&RecordKey>,
-    ) -> WriterScan<'_> {
+    pub fn scan_from(&mut self, range: RingRange, after: Option<&RecordKey>) -> WriterScan<'_> {
         self.forget_released();
         let committed: CommittedScan = Box::new(self.store.scan(range, after));
         let pending = key_range(range, after).map(|range| self.overlay.range(range));
@@ -85,18 +84,20 @@ impl Writer {
     }
 
     /// The batch that takes writes now.
-    pub(crate) const fn open_batch(&self) -> BatchNo {
+    #[inline]
+    pub const fn open_batch(&self) -> BatchNo {
         self.open
     }
 
     /// The newest batch that has a write; 0 before the first one.
-    pub(crate) fn last_batch(&self) -> BatchNo {
+    #[inline]
+    pub fn last_batch(&self) -> BatchNo {
         if self.ops.is_empty() { self.open - 1 } else { self.open }
     }
 
     /// Closes the open batch, if there is anything in it, and sends it on its way. Called at the
     /// end of each tick. Where it could be committed with this patience it is released after.
-    pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
+    pub fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;
         }
@@ -112,12 +113,14 @@ impl Writer {
     }
 
     /// Memory of the writes that are not released; to be bounded by not taking more of them.
-    pub(crate) fn pending_bytes(&mut self) -> usize {
+    #[inline]
+    pub fn pending_bytes(&mut self) -> usize {
         self.forget_released();
         self.n_pending_bytes
     }
 
     /// Drops what the engine can answer by now.
+    #[inline]
     fn forget_released(&mut self) {
         if self.sealed.is_empty() {
             return;
@@ -142,7 +145,7 @@ impl Writer {
 type CommittedScan = Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>;
 
 /// Committed records and pending writes in one order; see [`Writer::scan_from`].
-pub(crate) struct WriterScan<'a> {
+pub struct WriterScan<'a> {
     committed: Peekable<CommittedScan>,
     pending: Peekable<btree_map::Range<'a, RecordKey, Pending>>,
     depends_on: BatchNo,
@@ -150,7 +153,7 @@ pub(crate) struct WriterScan<'a> {
 
 impl WriterScan<'_> {
     /// The newest batch on which what the scan has told so far depends, removals included.
-    pub(crate) const fn depends_on(&self) -> BatchNo {
+    pub const fn depends_on(&self) -> BatchNo {
         self.depends_on
     }
 }

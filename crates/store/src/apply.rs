@@ -20,13 +20,13 @@ const MAX_CHANGED: usize = 64;
 
 /// What applying records has done.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// Values on keys that had none, less values that became tombstones.
-    pub(crate) n_new_keys: i64,
+    pub n_new_keys: i64,
     /// Bytes of the keys and values among those that were newer than what was there.
-    pub(crate) n_newer_bytes: u64,
+    pub n_newer_bytes: u64,
     /// The highest version among all given.
-    pub(crate) max_version: u64,
+    pub max_version: u64,
 }
 
 impl Store {
@@ -34,7 +34,7 @@ impl Store {
     /// where one of them is damaged. On disk after the next [`Store::sync`]. Each of its commits
     /// holds a note as well, its name and what it says: asked for with what is done so far, and
     /// whether that is all.
-    pub(crate) fn apply_noting(
+    pub fn apply_noting(
         &self,
         records: &[(RecordKey, Bytes)],
         mut note: impl FnMut(&Applied, bool) -> Option<(Bytes, Bytes)>,

@@ -12,7 +12,7 @@ use engine::StoreError;
 use ring::{KeyHash, Point, RingRange, database_of};
 
 /// The longest key: what the engine takes (65,535) less the point.
-pub(crate) const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
+pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
 
 /// The length of the point in front of each key.
 pub(super) const POINT_BYTES: usize = 16;
@@ -31,17 +31,20 @@ pub struct RecordKey(Bytes);
 impl RecordKey {
     /// As [`RecordKey::of`], in database 0 of a cluster without hash tags.
     #[must_use]
+    #[inline]
     pub fn new(key: &[u8]) -> Self {
         Self::of(KeyHash::default(), key)
     }
 
     /// The record key of a client's key, which is at most [`MAX_KEY_BYTES`] long.
-    pub(crate) fn of(hash: KeyHash, key: &[u8]) -> Self {
+    #[inline]
+    pub fn of(hash: KeyHash, key: &[u8]) -> Self {
         Self::with_point(hash.point(key), key)
     }
 
     /// The same, at a point that is known.
-    pub(crate) fn with_point(point: Point, key: &[u8]) -> Self {
+    #[inline]
+    pub fn with_point(point: Point, key: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(POINT_BYTES + key.len());
         bytes.put_u128(point.0);
         bytes.put_slice(key);
@@ -49,29 +52,33 @@ impl RecordKey {
     }
 
     /// Reads what [`RecordKey::as_bytes`] gave; `None` where it is too short or too long.
-    pub(crate) fn from_raw(bytes: Bytes) -> Option<Self> {
+    pub fn from_raw(bytes: Bytes) -> Option<Self> {
         (POINT_BYTES..=POINT_BYTES + MAX_KEY_BYTES).contains(&bytes.len()).then_some(Self(bytes))
     }
 
     /// The point.
-    pub(crate) fn point(&self) -> Point {
+    #[inline]
+    pub fn point(&self) -> Point {
         let head = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
         Point(u128::from_be_bytes(head))
     }
 
     /// The client's key.
-    pub(crate) fn key(&self) -> &[u8] {
+    #[inline]
+    pub fn key(&self) -> &[u8] {
         self.0.get(POINT_BYTES..).unwrap_or_default()
     }
 
     /// The database; `None` where the key does not belong to the point, as may be with what came
     /// over the network.
-    pub(crate) fn database(&self) -> Option<u8> {
+    #[inline]
+    pub fn database(&self) -> Option<u8> {
         database_of(self.key(), self.point())
     }
 
     /// Point and key.
-    pub(crate) fn as_bytes(&self) -> &Bytes {
+    #[inline]
+    pub fn as_bytes(&self) -> &Bytes {
         &self.0
     }
 }
@@ -153,16 +160,20 @@ impl From<RecordError> for StoreError {
 
 /// What stands in front of a record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct RecordHead {
-    pub(crate) version: u64,
-    pub(crate) expiry_ms: Option<u64>,
-    pub(crate) kind: Kind,
+pub struct RecordHead {
+    /// The version of the record.
+    pub version: u64,
+    /// When it expires, in Unix milliseconds.
+    pub expiry_ms: Option<u64>,
+    /// The type of its value.
+    pub kind: Kind,
     pub(crate) is_tombstone: bool,
 }
 
 impl RecordHead {
     /// Reads the head of an encoded record.
-    pub(crate) fn decode(mut bytes: &[u8]) -> Result<Self, RecordError> {
+    #[inline]
+    pub fn decode(mut bytes: &[u8]) -> Result<Self, RecordError> {
         let truncated = |_| RecordError::Truncated;
         let format = bytes.try_get_u8().map_err(truncated)?;
         if format != FORMAT {
@@ -181,12 +192,14 @@ impl RecordHead {
     }
 
     /// Whether a reader at this time sees a value.
-    pub(crate) fn is_live(&self, now_ms: u64) -> bool {
+    #[inline]
+    pub fn is_live(&self, now_ms: u64) -> bool {
         !self.is_tombstone && self.expiry_ms.is_none_or(|expiry| expiry > now_ms)
     }
 
     /// How many bytes stand before the value.
-    pub(super) const fn len(self) -> usize {
+    #[inline]
+    pub(crate) const fn len(self) -> usize {
         HEAD_BYTES + if self.expiry_ms.is_some() { EXPIRY_BYTES } else { 0 }
     }
 }
@@ -194,6 +207,7 @@ impl RecordHead {
 impl Record {
     /// The stored form. A tombstone has no expiry.
     #[must_use]
+    #[inline]
     pub fn encode(&self) -> Bytes {
         let expiry = self.expiry_ms.filter(|_| self.value.is_some());
         let value = self.value.as_deref().unwrap_or_default();
@@ -214,6 +228,7 @@ impl Record {
     }
 
     /// Reads the stored form; the value is a slice of it.
+    #[inline]
     pub fn decode(mut bytes: Bytes) -> Result<Self, RecordError> {
         let head = RecordHead::decode(&bytes)?;
         let value = (!head.is_tombstone).then(|| bytes.split_off(head.len()));

@@ -1,0 +1,23 @@
+//! Pure. What holds of the record format for any bytes at all. A violation is a panic.
+
+use bytes::Bytes;
+
+use crate::{Record, RecordHead, RecordKey};
+
+/// Records on disk and in streams: head and whole agree, and what was read is written alike.
+pub fn record(bytes: &[u8]) {
+    let bytes = Bytes::copy_from_slice(bytes);
+    if let Some(key) = RecordKey::from_raw(bytes.clone()) {
+        assert_eq!(RecordKey::with_point(key.point(), key.key()).as_bytes(), &bytes);
+    }
+    let head = RecordHead::decode(&bytes);
+    match Record::decode(bytes.clone()) {
+        Ok(record) => {
+            let head = head.expect("a whole record has a head");
+            assert_eq!((record.version, record.expiry_ms), (head.version, head.expiry_ms));
+            assert_eq!(record.value.is_none(), head.is_tombstone);
+            assert_eq!(record.encode(), bytes);
+        }
+        Err(error) => assert_eq!(head, Err(error)),
+    }
+}
