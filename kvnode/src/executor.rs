@@ -42,11 +42,11 @@ pub(crate) use requests::{ControlRequest, ControlSender, OpenedCapture};
 pub(crate) use segments::{Admission, PublishedView, Segments};
 pub(crate) use verdict::{Hold, Verdict};
 
+use commands::{Context, Failure, Keyspace, Piece, Session};
+use resp::redis::Reply;
 use store::{BatchNo, Durability, HybridClock, Patience, RecordKey, Writer};
 
 use crate::Access;
-use crate::command::connection::Session;
-use crate::command::{self, Context, Failure, Keyspace, Piece, Reply};
 use crate::metrics::Metrics;
 use doubt::InDoubt;
 use keys::{Guards, collect_keys};
@@ -281,7 +281,7 @@ impl Executor {
         for key in keys.iter().take(n_checked) {
             guards.check(key, is_write)?;
         }
-        self.check_room(is_write && command::grows(spec.id))
+        self.check_room(is_write && commands::grows(spec.id))
     }
 
     fn check_room(&mut self, grows: bool) -> Result<(), Blocked> {
@@ -341,7 +341,7 @@ impl Executor {
                 Ok(Verdict::Answer(Reply::Ok, 0))
             }
             Id::RingkvWatch => {
-                Ok(Verdict::Watch(parse_watch(command).ok_or(command::NOT_AN_INTEGER)?))
+                Ok(Verdict::Watch(parse_watch(command).ok_or(resp::redis::NOT_AN_INTEGER)?))
             }
             _ => {
                 let done = self.try_piece(session, &Piece::parse(id, command)?)?;
@@ -416,7 +416,7 @@ fn run_one(
     let Some(key) = keys.first() else { return Err(spec.arity_error().into()) };
     let ExecutorLimits { max_value_bytes, max_reply_bytes, .. } = limits;
     let mut context = Context { command, key, keys, space, max_value_bytes, max_reply_bytes };
-    command::run(spec.id, &mut context)
+    commands::run(spec.id, &mut context)
 }
 
 fn answer(outcome: Result<Reply, impl Into<Failure>>) -> Result<Verdict, Blocked> {
@@ -429,5 +429,3 @@ fn answer_error(text: impl Into<Cow<'static, str>>) -> Verdict {
 
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-pub(crate) use tests::{Bench, command};

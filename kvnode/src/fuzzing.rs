@@ -4,16 +4,10 @@
 use bytes::Bytes;
 use handoff::{Decisions, invariants};
 
-use crate::command::fuzz_payload;
 use crate::executor::Admission;
 use crate::ownership::{fuzz_decisions, fuzz_segments};
 use crate::replication::fuzz_frame;
 use crate::transfer::fuzz_frames;
-
-/// Payloads of RESTORE, without their checksums.
-pub fn dump(content: &[u8]) {
-    fuzz_payload(content);
-}
 
 /// A file of decisions, with and without a checksum that fits. What is read is written so that it
 /// is read alike.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use commands::Session;
 use engine::MemoryEngine;
 use handoff::{ClusterId, Incarnation, Server};
 use prometheus_client::registry::Registry;
@@ -17,7 +18,6 @@ use shell::clock::Clock;
 use store::{Durability, HybridClock, Patience, RecordKey, Store, StoreConfig};
 use tokio::sync::oneshot;
 
-use crate::command::connection::Session;
 use crate::executor::{
     Admission, ControlRequest, Executor, ExecutorLimits, Identity, MAX_TRANSACTION_TIME, Segments,
     Verdict,

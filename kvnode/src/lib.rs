@@ -3,7 +3,6 @@
 
 mod admin;
 mod app;
-mod command;
 mod config;
 #[doc(hidden)]
 pub mod contents;

@@ -13,6 +13,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::Poll;
 
+use commands::Session;
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::clock::{Clock as _, SystemClock};
 use shell::drain::DrainToken;
@@ -22,7 +23,6 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};
 use tokio_util::task::LocalPoolHandle;
 
-use crate::command::connection::Session;
 use crate::config::Config;
 use crate::executor::{ControlRequest, Executor};
 use crate::metrics::Metrics;

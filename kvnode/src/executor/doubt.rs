@@ -2,11 +2,11 @@
 //! They were counted from the time before the step; if it comes to count, they are set right before
 //! anything is judged by the new time.
 
+use commands::Keyspace as _;
 use store::{HybridClock, RecordKey};
 
 use super::Executor;
 use super::check::check_point;
-use crate::command::Keyspace as _;
 
 /// So many are remembered. What goes beyond expires off by the step.
 const MAX_LIVES: usize = 16_384;

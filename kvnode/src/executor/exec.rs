@@ -1,16 +1,15 @@
 //! Shell. Transactions: commands that run as one, with nothing between them and in one batch,
 //! unless a key has changed that their client watches.
 
+use commands::{Failure, Keyspace as _, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Kind, lookup};
-use resp::redis::{PasswordCheck, Transaction, Watched, may_be_queued};
+use resp::redis::{PasswordCheck, Reply, Transaction, Watched, may_be_queued};
 use shard_api::router_protocol::parse_exec;
 use store::RecordKey;
 
 use super::{Blocked, Executor, ExecutorLimits, Verdict, collect_keys, run_one};
-use crate::command::connection::Session;
-use crate::command::{self, Failure, Keyspace as _, Reply};
 
 const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands on keys";
 
@@ -64,7 +63,7 @@ impl Executor {
                     guards.check(key, is_write)?;
                 }
             }
-            grows |= is_write && command::grows(spec.id);
+            grows |= is_write && commands::grows(spec.id);
             parts.push((command, spec, keys));
         }
         self.check_room(grows)?;

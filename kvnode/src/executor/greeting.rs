@@ -1,14 +1,14 @@
 //! Shell. Who may run commands on this node, and how a router shows that it may.
 
+use commands::{Failure, Session};
 use resp::Command;
 use resp::commands::{CommandSpec, Id};
+use resp::redis::Reply;
 use shard_api::router_protocol::{Hello, Welcome};
 use store::Durability;
 
 use super::{Executor, Identity};
 use crate::Access;
-use crate::command::connection::Session;
-use crate::command::{Failure, Reply};
 
 impl Executor {
     /// The same, for those alone who show what is asked for.

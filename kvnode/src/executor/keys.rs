@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use commands::{Failure, Session};
 use planted::Bug;
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Spread, check_key_length};
@@ -14,8 +15,6 @@ use super::check::{check_marked, check_point};
 use super::rename_index::Renames;
 use super::transaction::Capture;
 use super::{Admission, Blocked, Executor, Segments};
-use crate::command::connection::Session;
-use crate::command::{self, Failure};
 
 /// Everything that can keep a command from a key. It does not borrow the records, so that a script
 /// can check a key while it runs.
@@ -125,7 +124,7 @@ pub(super) fn collect_keys(
         keys.push(RecordKey::of(hash, key));
     }
     if matches!(spec.id, Id::Move | Id::Copy)
-        && let Some((place, database)) = command::target(spec.id, command)?
+        && let Some((place, database)) = commands::target(spec.id, command)?
     {
         keys.truncate(1);
         let key = command.arg(place).unwrap_or_default();

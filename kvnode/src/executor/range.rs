@@ -1,6 +1,7 @@
 //! Shell. Pieces of cluster-wide commands: bounded work on the records of one served segment.
 
 use bytes::Bytes;
+use commands::{Failure, Keyspace as _, Piece, PieceKind, Session};
 use resp::redis::DATABASES;
 use ring::{HashTags, Point, RingRange};
 use shard_api::router_protocol::Refusal;
@@ -9,8 +10,6 @@ use store::{BatchNo, RecordHead, StoreError};
 use super::check::check_marked;
 use super::keys::check_captures;
 use super::{Blocked, Executor, Verdict};
-use crate::command::connection::Session;
-use crate::command::{Failure, Keyspace as _, Piece, PieceKind};
 
 /// How many records one piece looks at, whatever its limit says: a few milliseconds of work.
 pub(super) const MAX_PIECE_RECORDS: usize = 2_048;

@@ -4,6 +4,7 @@
 //! in the key's slot, so it is replicated, handed off and migrated together with the key. It has a
 //! reserved expiry time, by which the expiry index finds all of them when a range arrives.
 
+use commands::{Entry, Failure, Keyspace as _, Session, Value};
 use renaming::{Answer, Current, Effect, Intents, Request, Step};
 use resp::Command;
 use resp::commands::check_key_length;
@@ -13,8 +14,6 @@ use store::{Record, RecordKey, StoreError};
 use super::keys::Guards;
 use super::rename_index::DATABASE;
 use super::{Blocked, Executor, Transaction, Verdict};
-use crate::command::connection::Session;
-use crate::command::{Entry, Failure, Keyspace as _, Value};
 
 /// The expiry time of intents, which is never reached and which no client can set.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use commands::Failure;
 use handoff::{HandoffId, Version};
 use ring::RangeSet;
 use shard_api::router_protocol::{Replication, Stored};
@@ -11,7 +12,6 @@ use store::{BatchNo, RecordKey};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{CaptureQueue, Segments};
-use crate::command::Failure;
 
 /// Requests to the data thread; the sender side belongs to the control thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;

@@ -1,8 +1,9 @@
 //! Shell. Runs scripts in a transaction whose writes are staged.
 
+use commands::{Failure, Keyspace as _};
 use resp::Command;
 use resp::commands::{CommandSpec, Id, Kind, lookup, missing_feature};
-use resp::redis::parse_integer;
+use resp::redis::{NOT_AN_INTEGER, Reply, parse_integer};
 use ring::Point;
 use scripting::{Host, Script, Scripts};
 use shard_api::router_protocol::Refusal;
@@ -10,7 +11,6 @@ use store::RecordKey;
 
 use super::keys::Guards;
 use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_one};
-use crate::command::{self, Failure, Keyspace as _, NOT_AN_INTEGER, Reply};
 
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
@@ -122,7 +122,7 @@ impl Run<'_, '_> {
         if self.reads_only && is_write {
             return Err("ERR Write commands are not allowed from read-only scripts.".into());
         }
-        if is_write && command::grows(spec.id) && self.space.is_disk_full() {
+        if is_write && commands::grows(spec.id) && self.space.is_disk_full() {
             return Err(Failure::limit(DISK_FULL).into());
         }
         let keys = self.keys_of(command, spec)?;

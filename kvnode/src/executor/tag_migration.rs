@@ -1,6 +1,7 @@
 //! Shell. One step with keys on their way to the slots of their hash tags, between two commands.
 //! No command runs on these keys, so their content stays as it is.
 
+use commands::{Failure, Keyspace as _, Value};
 use resp::commands::MAX_KEY_BYTES;
 use ring::{KeyHash, Point, RingRange, database_of};
 use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
@@ -9,7 +10,6 @@ use store::{BatchNo, Record, RecordHead, RecordKey, StoreError};
 use super::check::check_point;
 use super::range::MAX_PIECE_RECORDS;
 use super::{DISK_FULL, Executor};
-use crate::command::{Failure, Keyspace as _, Value};
 
 /// From so many bytes on a step takes no more keys.
 const ENOUGH_BYTES: usize = 1 << 20;

@@ -1,13 +1,14 @@
 mod capture;
 mod check;
-mod commands;
 mod control;
 mod exec;
 mod expiry;
 mod handoff;
 mod range;
 mod rename;
+mod replies;
 mod script;
+mod semantics;
 mod tag_migration;
 
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use tempfile::TempDir;
 use tokio::sync::oneshot;
 
 use super::*;
-use crate::command::show;
+use semantics::show;
 
 const START_MS: u64 = 1 << 40;
 const LIMITS: ExecutorLimits = ExecutorLimits {
@@ -39,13 +40,13 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
 };
 
 /// An executor over a store in memory, with a router's and another client's session.
-pub(crate) struct Bench {
+struct Bench {
     executor: Executor,
     store: Store,
     engine: Arc<FaultyEngine>,
     client: Session,
     router: Session,
-    pub(crate) time: Arc<TestClock>,
+    time: Arc<TestClock>,
     _dir: TempDir,
 }
 
@@ -59,7 +60,7 @@ impl Bench {
     }
 
     /// Of a node that serves the whole ring, at this time.
-    pub(crate) fn at(unix_ms: u64) -> Self {
+    fn at(unix_ms: u64) -> Self {
         Self::on(Arc::default(), unix_ms)
     }
 
@@ -84,7 +85,7 @@ impl Bench {
         bench
     }
 
-    pub(crate) fn limits(&mut self) -> &mut ExecutorLimits {
+    fn limits(&mut self) -> &mut ExecutorLimits {
         &mut self.executor.limits
     }
 
@@ -119,20 +120,20 @@ impl Bench {
     }
 
     /// See [`FaultyEngine::damage`].
-    pub(crate) fn damage(&self, key: &[u8], record: &'static [u8]) {
+    fn damage(&self, key: &[u8], record: &'static [u8]) {
         self.engine.damage(RecordKey::new(key).as_bytes(), record).unwrap();
     }
 
-    pub(crate) fn reply(&mut self, line: &str) -> Reply {
+    fn reply(&mut self, line: &str) -> Reply {
         answer_of(self.run(line)).0
     }
 
     /// The answer as [`show`] has it.
-    pub(crate) fn ask(&mut self, line: &str) -> String {
+    fn ask(&mut self, line: &str) -> String {
         show(&self.reply(line))
     }
 
-    pub(crate) fn ask_command(&mut self, command: &Command) -> String {
+    fn ask_command(&mut self, command: &Command) -> String {
         show(&answer_of(self.executor.execute(&mut self.client, command, Facts::default)).0)
     }
 
@@ -160,7 +161,7 @@ impl Bench {
 }
 
 /// Splits at spaces; `''` is an empty word.
-pub(crate) fn command(line: &str) -> Command {
+fn command(line: &str) -> Command {
     let words: Vec<_> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
     Command::new(&words)
 }

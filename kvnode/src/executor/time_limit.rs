@@ -4,10 +4,9 @@
 
 use std::time::Duration;
 
+use commands::Failure;
 use shell::clock::thread_time;
 use tokio::time::Instant;
-
-use crate::command::Failure;
 
 /// Reading the processor time is a system call, so it is not read before this much wall time.
 const GRACE: Duration = Duration::from_millis(10);

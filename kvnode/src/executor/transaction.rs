@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use commands::{Entry, Failure, Keyspace, Value};
 use handoff::{HandoffId, Version};
 use planted::Bug;
 use ring::RangeSet;
@@ -20,7 +21,6 @@ use super::missing_keys::MissingKeys;
 use super::segments::Stats;
 use super::time_limit::TimeLimit;
 use super::{CaptureQueue, Captured};
-use crate::command::{Entry, Failure, Keyspace, Value};
 
 /// The time limit is checked whenever about this much has been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;

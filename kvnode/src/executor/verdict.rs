@@ -4,14 +4,15 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 
+use commands::Failure;
 use engine::Lease;
 use resp::commands::Id;
+use resp::redis::Reply;
 use ring::RingRange;
 use shard_api::router_protocol::Refusal;
 use store::BatchNo;
 
 use super::CaptureQueue;
-use crate::command::{Failure, Reply};
 
 const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range wait for a handoff to keep up; the \
     command was not applied";

@@ -8,7 +8,9 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use commands::Session;
 use planted::Bug;
+use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING, exec};
 use shell::budget::{Excess, Kept, Share};
@@ -21,8 +23,6 @@ use tokio::time::{Instant, sleep_until};
 use super::data_thread::DataThread;
 use super::output::Output;
 use super::walk::walk;
-use crate::command::Reply;
-use crate::command::connection::Session;
 use crate::executor::{Hold, PublishedView, Verdict};
 
 /// How much is read at once.

@@ -1,8 +1,9 @@
 //! Shell. Cluster-wide commands of clients that are connected to a node itself: they see the part
 //! of the ring that the node owns, piece by piece, other clients in between.
 
+use commands::{Failure, Piece, PieceKind, Session};
 use resp::commands::Id;
-use resp::redis::{cursor_at, parse_cursor};
+use resp::redis::{Glob, Reply, SYNTAX_ERROR, ScanOptions, cursor_at, parse_cursor};
 use resp::{Command, is_keyword};
 use ring::{Point, RingRange};
 use shell::rng::{OsRng, Rng as _};
@@ -11,8 +12,6 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::data_thread::DataThread;
-use crate::command::connection::Session;
-use crate::command::{Failure, Glob, Piece, PieceKind, Reply, SYNTAX_ERROR, ScanOptions};
 use crate::executor::{Hold, PieceDone, Segments, Verdict};
 
 /// How many records a piece looks at.

@@ -19,7 +19,7 @@ pub const TARGETS: [Target; 19] = [
     ("copies_frame", kvnode::fuzzing::copies_frame),
     ("copies_message", copies::message),
     ("decisions_file", kvnode::fuzzing::decisions),
-    ("dump", kvnode::fuzzing::dump),
+    ("dump", commands::fuzz_payload),
     ("handoff_frames", kvnode::fuzzing::frames),
     ("kvcluster", operator::fuzzing::cluster),
     ("record", store::fuzzing::record),

@@ -1,5 +1,4 @@
 use super::*;
-use crate::command::show;
 
 /// Runs a script on key `k` for a client.
 fn eval(bench: &mut Bench, text: &str, arguments: &[&str]) -> String {

@@ -1,9 +1,9 @@
 use bytes::Bytes;
+use commands::Failure;
 use ring::{KeyHash, MIGRATED_PARTS, TagMigration};
 use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
 use super::*;
-use crate::command::Failure;
 
 /// A key whose part of the ring is the given one, with a hash tag that lies elsewhere.
 fn key_in(part: u16) -> String {

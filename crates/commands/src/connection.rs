@@ -14,20 +14,22 @@ const MAX_MARKS: usize = 64;
 
 /// One connection to this node.
 #[derive(Clone, Debug)]
-pub(crate) struct Session {
-    pub(crate) client: ClientSession,
+pub struct Session {
+    /// The state that Redis keeps for a connection.
+    pub client: ClientSession,
     /// The client is a router: what cannot run now is refused, not held.
-    pub(crate) is_router: bool,
+    pub is_router: bool,
     /// How replies are encoded if it is one.
     router_protocol: Protocol,
     /// Points that this router's commands are refused on until it resumes them.
     marks: RangeSet,
     /// A time by which all commands read so far had arrived; noted only without a lease.
-    pub(crate) arrived: Cell<Option<Duration>>,
+    pub arrived: Cell<Option<Duration>>,
 }
 
 impl Session {
-    pub(crate) fn new(client: ClientSession) -> Self {
+    /// The session of a client that has not identified itself as a router.
+    pub fn new(client: ClientSession) -> Self {
         Self {
             client,
             is_router: false,
@@ -37,17 +39,20 @@ impl Session {
         }
     }
 
-    pub(crate) const fn protocol(&self) -> Protocol {
+    /// How replies are encoded.
+    #[inline]
+    pub const fn protocol(&self) -> Protocol {
         if self.is_router { self.router_protocol } else { self.client.protocol() }
     }
 
     /// Whether the client's password is still to come.
-    pub(crate) const fn is_locked(&self) -> bool {
+    #[inline]
+    pub const fn is_locked(&self) -> bool {
         self.client.is_locked()
     }
 
     /// The client has shown that it is a router of this cluster.
-    pub(crate) fn greet_router(&mut self, reads_resp3: bool) {
+    pub fn greet_router(&mut self, reads_resp3: bool) {
         self.client.unlock();
         self.is_router = true;
         self.router_protocol =
@@ -55,7 +60,7 @@ impl Session {
     }
 
     /// Answers a command of kind `Connection`; passwords are checked by `check`.
-    pub(crate) fn answer(
+    pub fn answer(
         &mut self,
         id: Id,
         command: &Command,
@@ -69,18 +74,22 @@ impl Session {
         self.client.answer(id, command, now_ms, check)
     }
 
-    pub(crate) const fn marks(&self) -> &RangeSet {
+    /// The points on which this router's commands are rejected.
+    #[inline]
+    pub const fn marks(&self) -> &RangeSet {
         &self.marks
     }
 
-    pub(crate) fn mark(&mut self, range: RingRange) {
+    /// Rejects this router's commands on the range until it resumes them.
+    pub fn mark(&mut self, range: RingRange) {
         self.marks = self.marks.union(&range.into());
         if self.marks.len() > MAX_MARKS {
             self.marks = RangeSet::full();
         }
     }
 
-    pub(crate) fn resume(&mut self, range: RingRange) {
+    /// Accepts this router's commands on the range again.
+    pub fn resume(&mut self, range: RingRange) {
         self.marks = self.marks.subtract(&range.into());
     }
 }

@@ -3,7 +3,7 @@
 
 mod bit_field;
 mod bits;
-pub(crate) mod connection;
+mod connection;
 mod counter;
 mod dump;
 mod expiry;
@@ -23,19 +23,21 @@ use bytes::Bytes;
 use handoff::Version;
 use resp::Command;
 use resp::commands::Id;
+use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
 use store::{Kind, RecordKey, StoreError};
 
 use expiry::{AT_MILLISECONDS, AT_SECONDS, MILLISECONDS, SECONDS};
 
-pub(crate) use dump::fuzz_payload;
-pub(crate) use keys::target;
-pub(crate) use piece::{Piece, PieceKind, ScanOptions};
-pub(crate) use resp::redis::{Glob, NOT_AN_INTEGER, Reply, SYNTAX_ERROR, parse_integer};
+pub use connection::Session;
+#[doc(hidden)]
+pub use dump::fuzz_payload;
+pub use keys::target;
+pub use piece::{Piece, PieceKind};
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
 /// The records that a command works on. Expired records and tombstones are absent in it.
-pub(crate) trait Keyspace {
+pub trait Keyspace {
     /// The live record of a key.
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure>;
     /// A number that is different once the key has changed: its version, or a token while it is
@@ -55,9 +57,11 @@ pub(crate) trait Keyspace {
 
 /// A value, and what it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Value {
-    pub(crate) kind: Kind,
-    pub(crate) bytes: Bytes,
+pub struct Value {
+    /// Its type.
+    pub kind: Kind,
+    /// Its encoded content.
+    pub bytes: Bytes,
 }
 
 impl<T: Into<Bytes>> From<T> for Value {
@@ -68,16 +72,20 @@ impl<T: Into<Bytes>> From<T> for Value {
 
 /// A live record.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Entry {
-    pub(crate) kind: Kind,
-    pub(crate) value: Bytes,
-    pub(crate) expiry_ms: Option<u64>,
-    pub(crate) version: Version,
+pub struct Entry {
+    /// The type of its value.
+    pub kind: Kind,
+    /// Its encoded value.
+    pub value: Bytes,
+    /// When it expires, in Unix milliseconds.
+    pub expiry_ms: Option<u64>,
+    /// Its version.
+    pub version: Version,
 }
 
 /// Why a command gave no reply of its own. Nothing of it was applied.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Failure {
+pub enum Failure {
     /// An error that Redis gives too: the text of the reply, its code first. A script or a
     /// transaction goes on after it, and is aborted by every other failure.
     #[error("{0}")]
@@ -85,18 +93,19 @@ pub(crate) enum Failure {
     /// The same where Redis would have succeeded: a limit of ours, or a feature that we lack.
     #[error("{0}")]
     Limit(Cow<'static, str>),
+    /// The store failed.
     #[error(transparent)]
     Store(#[from] StoreError),
 }
 
 impl Failure {
     /// See [`Self::Limit`].
-    pub(crate) fn limit(text: impl Into<Cow<'static, str>>) -> Self {
+    pub fn limit(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Limit(text.into())
     }
 
     /// The text of the error reply.
-    pub(crate) fn into_text(self) -> Cow<'static, str> {
+    pub fn into_text(self) -> Cow<'static, str> {
         match self {
             Self::Refused(text) | Self::Limit(text) => text,
             Self::Store(error) => {
@@ -129,19 +138,19 @@ impl From<Cow<'static, str>> for Failure {
 type Outcome = Result<Reply, Failure>;
 
 /// One keyed command on its way through its function.
-pub(crate) struct Context<'a> {
+pub struct Context<'a> {
     /// The command as sent.
-    pub(crate) command: &'a Command,
+    pub command: &'a Command,
     /// Its first key.
-    pub(crate) key: &'a RecordKey,
+    pub key: &'a RecordKey,
     /// All its keys, the first included.
-    pub(crate) keys: &'a [RecordKey],
+    pub keys: &'a [RecordKey],
     /// What it works on.
-    pub(crate) space: &'a mut dyn Keyspace,
+    pub space: &'a mut dyn Keyspace,
     /// The longest value that may be written.
-    pub(crate) max_value_bytes: usize,
+    pub max_value_bytes: usize,
     /// The most bytes that one reply may take.
-    pub(crate) max_reply_bytes: usize,
+    pub max_reply_bytes: usize,
 }
 
 impl<'a> Context<'a> {
@@ -246,7 +255,7 @@ impl<'a> Context<'a> {
 }
 
 /// Runs a command that has keys, as many as its spec says.
-pub(crate) fn run(id: Id, ctx: &mut Context<'_>) -> Outcome {
+pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, Failure> {
     match id {
         Id::Get => string::get(ctx),
         Id::Set => string::set(ctx),
@@ -318,7 +327,8 @@ pub(crate) fn run(id: Id, ctx: &mut Context<'_>) -> Outcome {
 }
 
 /// Whether a command may leave more bytes than it found, so that a full disk refuses it.
-pub(crate) fn grows(id: Id) -> bool {
+#[inline]
+pub fn grows(id: Id) -> bool {
     !matches!(
         id,
         Id::Del
@@ -337,8 +347,3 @@ pub(crate) fn grows(id: Id) -> bool {
             | Id::EvalSha
     )
 }
-
-#[cfg(test)]
-mod tests;
-#[cfg(test)]
-pub(crate) use tests::show;

@@ -95,3 +95,6 @@ fn parse_exact(text: &str) -> Option<i128> {
     }
     (value % factor == 0).then_some(value / factor)
 }
+
+#[cfg(test)]
+mod tests;

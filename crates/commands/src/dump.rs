@@ -55,7 +55,7 @@ fn encode(value: &Value) -> Result<Bytes, &'static str> {
 
 /// Any bytes behind which a right checksum stands: a value that is read is written so that it is
 /// read again.
-pub(crate) fn fuzz_payload(content: &[u8]) {
+pub fn fuzz_payload(content: &[u8]) {
     let payload = [content, &CRC.checksum(content).to_le_bytes()].concat();
     let limit = 1 << 20;
     if let Ok(value) = decode(&payload.into(), limit) {
@@ -220,4 +220,31 @@ fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
         }
     }
     (text.len() == length).then(|| text.into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// What Redis 7.0 has dumped of strings: a short one, numbers, and one that it compresses.
+    #[test]
+    fn dumps_of_redis_are_read() {
+        for (dump, text) in [
+            (&b"\x00\x01v\n\x00"[..], "v".to_owned()),
+            (b"\x00\xc0\x0c\n\x00", "12".to_owned()),
+            (b"\x00\xc1\x85\xff\n\x00", "-123".to_owned()),
+            (b"\x00\xc3\x09\x40\x64\x01aa\xe0\x57\x00\x01aa\n\x00", "a".repeat(100)),
+        ] {
+            let whole = [dump, &CRC.checksum(dump).to_le_bytes()].concat();
+            let value = decode(&whole.clone().into(), 100).expect("a value");
+            let n_bytes = text.len();
+            assert_eq!(value, text.into());
+            assert!(decode(&whole.clone().into(), n_bytes - 1).is_err());
+            for place in 0..whole.len() {
+                let mut damaged = whole.clone();
+                damaged[place] ^= 1;
+                assert!(decode(&damaged.into(), 100).is_err());
+            }
+        }
+    }
 }

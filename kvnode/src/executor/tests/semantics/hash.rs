@@ -1,5 +1,4 @@
-use super::show;
-use crate::executor::Bench;
+use super::{Bench, show};
 
 scripts! {
     fields_are_set_read_and_deleted r#"
@@ -90,7 +89,7 @@ fn all_of_a_hash_is_a_map() {
     let mut bench = Bench::at(1_000_000);
     bench.ask("HSET h a 1 b 2");
     let reply = bench.reply("HGETALL h");
-    let crate::command::Reply::Map(pairs) = reply else { panic!("{reply:?}") };
+    let resp::redis::Reply::Map(pairs) = reply else { panic!("{reply:?}") };
     let pairs: Vec<_> = pairs.iter().map(|(field, value)| (show(field), show(value))).collect();
     assert_eq!(pairs, [("\"a\"", "\"1\""), ("\"b\"", "\"2\"")].map(|(a, b)| (a.into(), b.into())));
 }

@@ -1,12 +1,16 @@
+use resp::Command;
 use resp::commands::lookup;
+use resp::redis::Glob;
 use ring::{Point, RingRange};
 
-use super::super::Glob;
-use super::super::piece::{Piece, PieceKind, ScanOptions};
-use crate::executor::command;
+use super::{Piece, PieceKind, ScanOptions};
 
 const LOW: &str = "00000000000000000000000000000010";
 const HIGH: &str = "000000000000000000000000000000ff";
+
+fn command(line: &str) -> Command {
+    Command::new(&line.split(' ').map(|word| word.trim_matches('\'')).collect::<Vec<_>>())
+}
 
 fn parse(line: &str) -> Result<Piece, String> {
     let command = command(line);

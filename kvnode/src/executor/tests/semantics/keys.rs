@@ -1,7 +1,7 @@
 use resp::Command;
+use resp::redis::Reply;
 
 use super::Bench;
-use crate::command::{Reply, dump};
 
 scripts! {
     keys_of_one_tag_are_changed_as_one r#"
@@ -84,31 +84,9 @@ fn a_dump_is_restored_whole() {
     }
 }
 
-/// What Redis 7.0 has dumped of strings: a short one, numbers, and one that it compresses.
-#[test]
-fn dumps_of_redis_are_read() {
-    for (dump, text) in [
-        (&b"\x00\x01v\n\x00"[..], "v".to_owned()),
-        (b"\x00\xc0\x0c\n\x00", "12".to_owned()),
-        (b"\x00\xc1\x85\xff\n\x00", "-123".to_owned()),
-        (b"\x00\xc3\x09\x40\x64\x01aa\xe0\x57\x00\x01aa\n\x00", "a".repeat(100)),
-    ] {
-        let whole = [dump, &dump::CRC.checksum(dump).to_le_bytes()].concat();
-        let value = dump::decode(&whole.clone().into(), 100).expect("a value");
-        let n_bytes = text.len();
-        assert_eq!(value, text.into());
-        assert!(dump::decode(&whole.clone().into(), n_bytes - 1).is_err());
-        for place in 0..whole.len() {
-            let mut damaged = whole.clone();
-            damaged[place] ^= 1;
-            assert!(dump::decode(&damaged.into(), 100).is_err());
-        }
-    }
-}
-
 #[test]
 fn a_dump_is_at_most_a_little_longer_than_its_value() {
-    let mut bench = crate::executor::Bench::at(1_000);
+    let mut bench = Bench::at(1_000);
     let fields: String = (0..500).map(|n| format!(" {n:03} v")).collect();
     bench.ask(&format!("HSET many{fields}"));
     for n in 0..63 {
@@ -117,6 +95,10 @@ fn a_dump_is_at_most_a_little_longer_than_its_value() {
     for (key, stored) in [("many", 500 * (8 + 4)), ("long", 63 * (8 + 2 + 0x4000))] {
         let Reply::Bulk(payload) = bench.reply(&format!("DUMP {key}")) else { panic!("no dump") };
         assert!(payload.len() <= stored + resp::MAX_PAYLOAD_OVERHEAD_BYTES, "{key}");
-        assert_eq!(dump::decode(&payload, stored).map(|value| value.bytes.len()), Ok(stored));
+        let restore = Command::new(&[&b"RESTORE"[..], b"copy", b"0", &payload, b"REPLACE"]);
+        bench.limits().max_value_bytes = stored - 1;
+        assert_ne!(bench.ask_command(&restore), "OK", "{key}");
+        bench.limits().max_value_bytes = stored;
+        assert_eq!(bench.ask_command(&restore), "OK", "{key}");
     }
 }

@@ -2,33 +2,40 @@
 
 use resp::Command;
 use resp::commands::Id;
+use resp::redis::ScanOptions;
 use ring::RingRange;
 use shard_api::router_protocol::{ALL_DATABASES, PIECE_OPTIONS, parse_piece};
 
 use super::{Failure, SYNTAX_ERROR};
 
-pub(crate) use resp::redis::ScanOptions;
-
 /// Work on the records of a range, as far as it comes within its limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Piece {
-    pub(crate) range: RingRange,
+pub struct Piece {
+    /// The range to work on.
+    pub range: RingRange,
     /// How many records to look at. More are looked at where they share a point's upper half.
-    pub(crate) limit: usize,
-    pub(crate) kind: PieceKind,
+    pub limit: usize,
+    /// What to do with its records.
+    pub kind: PieceKind,
 }
 
 /// What to do with the records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PieceKind {
+pub enum PieceKind {
+    /// Count them.
     Count,
+    /// List the keys that match.
     Keys(ScanOptions),
-    Flush { all_databases: bool },
+    /// Delete them.
+    Flush {
+        /// In every database, not only the selected one.
+        all_databases: bool,
+    },
 }
 
 impl Piece {
     /// Reads one of a router's three commands for a piece.
-    pub(crate) fn parse(id: Id, command: &Command) -> Result<Self, Failure> {
+    pub fn parse(id: Id, command: &Command) -> Result<Self, Failure> {
         let (range, limit) = parse_piece(command)?;
         let kind = match id {
             Id::RingkvCount => PieceKind::Count,
@@ -44,3 +51,6 @@ impl Piece {
         Ok(Self { range, limit, kind })
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,4 +1,4 @@
-use crate::executor::Bench;
+use super::Bench;
 
 #[test]
 fn the_widest_number_without_a_sign_has_63_bits() {

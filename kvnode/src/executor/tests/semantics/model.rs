@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
+use resp::redis::{NOT_AN_INTEGER, Reply};
 
 use super::{Bench, show};
-use crate::command::{NOT_AN_INTEGER, Reply};
 
 fn line() -> impl Strategy<Value = String> {
     let (key, value) = ("[a-d]", "[a-c]{0,6}|-?[1-9]?[0-9]");

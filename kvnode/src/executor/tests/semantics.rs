@@ -1,11 +1,11 @@
-//! Commands on a node that serves everything.
+//! What each command does, run through the executor of a shard that owns the whole ring.
 
 /// Tests by their names and scripts; see [`check`].
 macro_rules! scripts {
     ($($name:ident $script:literal)*) => {
         $(#[test]
         fn $name() {
-            super::check(&mut crate::executor::Bench::at(1_000_000), $script);
+            super::check(&mut super::Bench::at(1_000_000), $script);
         })*
     };
 }
@@ -16,15 +16,13 @@ mod hash;
 mod keys;
 mod model;
 mod number;
-mod piece;
 mod string;
 mod versioned;
 
-use super::Reply;
-use crate::executor::Bench;
+use super::{Bench, Reply};
 
 /// `OK`, `(nil)`, `3`, `"bytes"`, `[1, (nil)]`; errors begin with their code.
-pub(crate) fn show(reply: &Reply) -> String {
+pub(super) fn show(reply: &Reply) -> String {
     match reply {
         Reply::Ok => "OK".to_owned(),
         Reply::Simple(text) => (*text).to_owned(),

@@ -57,7 +57,8 @@ impl CopyOptions {
 
 /// The place and the database of the key to which COPY or MOVE bring another, if it is one of them
 /// and says so.
-pub(crate) fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure> {
+#[inline]
+pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure> {
     Ok(match id {
         Id::Move => Some((1, parse_database(command.arg(2).unwrap_or_default())?)),
         Id::Copy => CopyOptions::parse(command)?.database.map(|database| (2, database)),
