@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::http::{Method, Response, Uri};
+use axum::http::{Method, Response};
 use bytes::Bytes;
+use net::http::{HttpClient, HttpError, base_url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
-use shard_api::{HttpClient, HttpError, Problem, Secret};
+use shard_api::{Problem, Secret};
 
 use crate::cluster_api::WholeStatus;
 use crate::failure::Failure;
@@ -36,7 +37,7 @@ impl ClusterClient {
         let client = Self::new(&options.url)?;
         let Some(path) = &options.password_file else { return Ok(client) };
         let password = Secret::read(path).map_err(Failure::unavailable)?;
-        Ok(Self { client: client.client.with_bearer(&password), ..client })
+        Ok(Self { client: client.client.with_authorization(password.bearer()), ..client })
     }
 
     /// Where it is.
@@ -122,13 +123,8 @@ impl ClusterClient {
 
 /// The URL without a slash at its end.
 fn parse_base(url: &str) -> Result<String, String> {
-    let uri: Uri = url.parse().map_err(|error| format!("--url {url}: {error}"))?;
-    match uri.scheme_str() {
-        Some("http") if uri.authority().is_some() && uri.query().is_none() => {
-            Ok(url.trim_end_matches('/').to_owned())
-        }
-        _ => Err(format!("--url {url}: give it as http://host:port")),
-    }
+    let base = base_url(url).map(str::to_owned);
+    base.ok_or_else(|| format!("--url {url}: give it as http://host:port"))
 }
 
 /// Runs a conversation with a cluster to its end.

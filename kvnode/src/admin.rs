@@ -18,13 +18,13 @@ use axum::response::{IntoResponse as _, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use handoff::Refusal;
+use net::TcpListener;
 use prometheus_client::registry::Registry;
 use ring::RingDocument;
 use shard_api::{
     Accepted, Change, CountRequest, Counted, NodeState, Secret, TagAnswer, TagRequest,
 };
 use shell::drain::DrainToken;
-use shell::net::TcpListener;
 use store::{HybridClock, Store};
 use tokio::sync::oneshot;
 
@@ -42,7 +42,7 @@ const MAX_BODY_BYTES: usize = 2 << 20;
 /// remembers servers that are gone for ever.
 const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
 /// The longest body with keys: as the longest answer, which is where they come from.
-const MAX_KEYS_BODY_BYTES: usize = shard_api::MAX_ANSWER_BYTES;
+const MAX_KEYS_BODY_BYTES: usize = net::http::MAX_ANSWER_BYTES;
 
 pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PATHS: &str = "see GET /healthz, /readyz, /metrics and /admin/v1/state";

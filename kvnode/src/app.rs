@@ -4,10 +4,10 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use net::{Listening, Sharing};
 use prometheus_client::registry::Registry;
 use shard_api::ServerAddresses;
 use shell::drain::{self, Drain};
-use shell::net::{Listening, Sharing};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::mpsc;
 use tokio::sync::oneshot::error::RecvError;
@@ -185,7 +185,7 @@ pub(crate) fn listen(
     purpose: &'static str,
     option: &'static str,
 ) -> Result<Listening, RunError> {
-    shell::net::listen(address, Sharing::Alone).map_err(|source| match source.kind() {
+    net::listen(address, Sharing::Alone).map_err(|source| match source.kind() {
         io::ErrorKind::AddrInUse => RunError::AddressInUse { purpose, address, option },
         _ => RunError::Listen { purpose, address, option, source },
     })

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use handoff::Decisions;
+use net::{Listening, TcpListener};
 use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use shard_api::Peers;
 use shell::clock::Clock;
 use shell::drain::{self, DrainToken};
-use shell::net::{Listening, TcpListener};
 use shell::rng::OsRng;
 use store::{HybridClock, OpenError, Store};
 use tokio::sync::{Notify, watch};

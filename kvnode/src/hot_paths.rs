@@ -9,6 +9,7 @@ use bytes::{Bytes, BytesMut};
 use commands::Session;
 use engine::MemoryEngine;
 use handoff::{ClusterId, Incarnation, Server};
+use net::link::LENGTH_BYTES;
 use prometheus_client::registry::Registry;
 use resp::redis::{Facts, Reply};
 use resp::{Command, Protocol};
@@ -23,7 +24,7 @@ use crate::executor::{
     Verdict,
 };
 use crate::metrics::Metrics;
-use crate::transfer::{LENGTH_BYTES, ToTarget};
+use crate::transfer::ToTarget;
 
 /// A server of the ring owns about as many ranges.
 const N_RANGES: u128 = 128;

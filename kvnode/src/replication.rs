@@ -21,9 +21,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use engine::{ends_process, fatal};
+use net::StreamListener;
 use shell::clock::SystemClock;
 use shell::exit;
-use shell::net::StreamListener;
 use shell::signal::Shutdown;
 use store::{OpenError, Store, StoreError};
 use tokio::sync::mpsc;

@@ -14,10 +14,10 @@ use std::sync::Arc;
 use std::task::Poll;
 
 use commands::Session;
+use net::{Acceptor, Listening, Refusals, Stream, StreamListener};
 use resp::redis::TOO_MANY_CLIENTS;
 use shell::clock::{Clock as _, SystemClock};
 use shell::drain::DrainToken;
-use shell::net::{Acceptor, Listening, Refusals, Stream, StreamListener};
 use store::Patience;
 use tokio::sync::{mpsc, oneshot};
 use tokio::task::{JoinSet, LocalSet};

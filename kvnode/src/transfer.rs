@@ -1,7 +1,6 @@
 //! Shell. Handoffs as they run: a driver for each, on the side of the source or of the target, the
 //! listener for sources, and the deletion of what was given away.
 
-mod link;
 mod listener;
 mod metrics;
 mod rate_limit;
@@ -19,6 +18,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::{Handoff, HandoffId, Side};
+use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::{Peers, Secret};
 use shell::drain::DrainToken;
@@ -30,15 +30,12 @@ use crate::executor::{ControlSender, Identity};
 use crate::ownership::{DriverCommand, Drivers, Ownership, Progress, TrimJob};
 use wire::Hello;
 
-pub(crate) use link::{Link, LinkError};
 pub(crate) use listener::listen;
 pub(crate) use metrics::HandoffMetrics;
 pub(crate) use rate_limit::RateLimit;
 pub use rests::Rests;
 pub(crate) use throttle::Throttle;
-#[cfg(test)]
-pub(crate) use wire::MAX_FRAME_BYTES;
-pub(crate) use wire::{LENGTH_BYTES, ToTarget, check_any as fuzz_frames};
+pub(crate) use wire::{ToTarget, check_any as fuzz_frames};
 
 /// The bounds of handoffs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

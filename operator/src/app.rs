@@ -9,18 +9,17 @@ use crd::api::{DEFINITION, TimeLimitLayer, is_unknown};
 use kube::api::{Api, ListParams};
 use kube::client::{Body, ClientBuilder};
 use kube::{Client, Error};
+use net::{Sharing, TcpListener};
 use shell::drain;
-use shell::net::{Sharing, TcpListener};
 use tower::BoxError;
 use tower::util::{MapRequestLayer, MapResultLayer};
 
 use crate::api_error::{in_words, is_forbidden};
 use crate::config::Config;
-use crate::controller;
-use crate::http;
 use crate::lease::Candidate;
 use crate::metrics::Metrics;
 use crate::watches::api;
+use crate::{controller, http};
 
 /// Pause between two looks for the custom resource's definition.
 const DEFINITION_PAUSE: Duration = Duration::from_secs(2);
@@ -39,7 +38,7 @@ pub fn run(config: Config) -> anyhow::Result<()> {
 
 async fn run_async(config: Config) -> anyhow::Result<()> {
     let metrics = Metrics::new();
-    let listener = shell::net::listen(config.http_address, Sharing::Alone)
+    let listener = net::listen(config.http_address, Sharing::Alone)
         .with_context(|| format!("listen on {} (--http)", config.http_address))?;
     let listener = TcpListener::from_std(listener)?;
     let (drain, token) = drain::channel();

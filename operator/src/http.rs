@@ -8,8 +8,8 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use net::TcpListener;
 use shell::drain::DrainToken;
-use shell::net::TcpListener;
 
 use crate::metrics::Metrics;
 

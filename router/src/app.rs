@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use axum::http::Uri;
+use net::http::{address_of, url_of};
+use net::{Listening, Sharing, listen};
 use shard_api::NodeClient;
 use shell::budget::Budget;
 use shell::clock::{Clock, SystemClock};
 use shell::drain::{self, Drain, DrainToken};
-use shell::net::{Listening, Sharing, listen};
 use shell::open_files::{self, Purpose};
 use shell::signal::Shutdown;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -182,7 +182,7 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
                 format!("the coordinator's URL: {url:?} is not of the form http://host:port")
             })?;
             let client = NodeClient::new(MEMBERSHIP_WAIT).with_token(config.access.token.as_ref());
-            let administration = Administration::Coordinator(format!("http://{address}"));
+            let administration = Administration::Coordinator(url_of(&address));
             Ok((MembershipSource::Coordinator(client, address), administration))
         }
         #[cfg(feature = "kubernetes")]
@@ -195,13 +195,6 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
             Ok((MembershipSource::Kubernetes(Box::new(source)), administration))
         }
     }
-}
-
-/// `host:port` of a URL that has nothing else.
-fn address_of(url: &str) -> Option<String> {
-    let uri: Uri = url.parse().ok()?;
-    let is_plain = uri.scheme_str() == Some("http") && uri.path() == "/" && uri.query().is_none();
-    uri.authority().filter(|_| is_plain).map(ToString::to_string)
 }
 
 /// Runs a router until the process is asked to stop; with `stdin_too` also until standard input

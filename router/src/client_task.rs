@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
+use net::{TcpStream, close};
 use renaming::Request;
 use resp::Command;
-use shell::net::{TcpStream, close};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, Sleep, sleep_until};
 

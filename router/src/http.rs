@@ -12,10 +12,10 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use bytes::Bytes;
+use net::{Listening, TcpListener};
 use resp::Command;
 use shard_api::Problem;
 use shell::drain::DrainToken;
-use shell::net::{Listening, TcpListener};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::data::Request as DataRequest;

@@ -4,10 +4,10 @@ use std::io;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
+use net::{Stream, connect_near};
 use resp::{Command, Limits, ReplyDecoder};
 use shard_api::Secret;
 use shard_api::router_protocol::{Hello, Welcome};
-use shell::net::{Stream, connect_near};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::table::Node;

@@ -39,7 +39,7 @@ impl Cluster {
     ) -> Result<Self, Failure> {
         let [resp, http] = free_ports().map_err(Failure::unavailable)?;
         let mut cluster = Self::spawn(servers, durability, resp, http)?;
-        let client = ClusterClient::new(&format!("http://127.0.0.1:{http}"))?;
+        let client = ClusterClient::new(&net::http::url_of(format_args!("127.0.0.1:{http}")))?;
         let serves = async {
             loop {
                 if let Ok(whole) = client.status("/status?count=false").await

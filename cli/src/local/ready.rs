@@ -77,7 +77,7 @@ pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
 
 /// Where users reach the cluster's HTTP from this machine.
 pub(super) fn url(http: SocketAddr) -> String {
-    format!("http://{}:{}", host(http), http.port())
+    net::http::url_of(format_args!("{}:{}", host(http), http.port()))
 }
 
 /// What tells the other subcommands where this cluster is, unless they find it by themselves.

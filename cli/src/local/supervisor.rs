@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
+use net::TcpListener;
 use rebalance::{ChangeError, ClusterState, Coordinator, CoordinatorConfig, FileRingStore, Status};
 use shell::clock::{Clock, SystemClock};
-use shell::net::TcpListener;
 use shell::signal::Shutdown;
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
@@ -77,7 +77,7 @@ pub(super) async fn run(
         .await
         .context("listen on the loopback address")?;
     let address = listener.local_addr().context("find the coordinator's address")?;
-    let coordinator_url = format!("http://{}", SocketAddr::new(reached_at, address.port()));
+    let coordinator_url = net::http::url_of(SocketAddr::new(reached_at, address.port()));
 
     let store = FileRingStore::new(data.ring_document());
     let token = secrets.token().cloned();
@@ -173,7 +173,7 @@ async fn announce(
     http: SocketAddr,
     console: &Console,
 ) -> Result<(), Failure> {
-    let router = ClusterClient::new(&format!("http://{}", ready::reachable(http)))?;
+    let router = ClusterClient::new(&net::http::url_of(ready::reachable(http)))?;
     let clock = SystemClock::new();
     let (mut told, mut waiting) = (clock.monotonic(), String::new());
     loop {

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use axum::http::{Method, StatusCode};
 use bytes::Bytes;
-use hyper::{Method, StatusCode};
+use net::http::{HttpClient, HttpError, url_of};
 use ring::{RangeSet, RingDocument};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::Secret;
-use crate::http::{HttpClient, HttpError};
 use crate::types::{
     Accepted, CopyState, Count, CountRequest, Counted, HostOrder, HostState, Membership, NodeState,
     Problem, Request, Roster, SAMPLED_RECORDS, TagAnswer, TagRequest,
@@ -63,7 +63,7 @@ impl NodeClient {
     #[must_use]
     pub fn with_token(self, token: Option<&Secret>) -> Self {
         let Some(token) = token else { return self };
-        Self { http: self.http.with_bearer(token), ..self }
+        Self { http: self.http.with_authorization(token.bearer()), ..self }
     }
 
     /// `GET /state`.
@@ -170,7 +170,7 @@ impl NodeClient {
         path: &str,
         body: Bytes,
     ) -> Result<A, ClientError> {
-        let url = format!("http://{address}/{path}");
+        let url = url_of(format_args!("{address}/{path}"));
         let answer = self.http.send(method, &url, body, self.timeout).await;
         let unreachable = |cause| ClientError::Unreachable { address: address.to_owned(), cause };
         let answer = answer.map_err(unreachable)?;

@@ -2,10 +2,8 @@
 //! a client, and the protocol between routers and servers; and how nodes and routers serve HTTP.
 
 mod client;
-mod connector;
 mod host_watch;
 mod hosts;
-mod http;
 mod origin;
 pub mod router_protocol;
 mod secret;
@@ -17,7 +15,6 @@ mod watchdog;
 pub use client::{ClientError, NodeClient};
 pub use host_watch::HostWatch;
 pub use hosts::{Host, Hosts};
-pub use http::{HttpClient, HttpError, MAX_ANSWER_BYTES};
 pub use origin::check_origin;
 pub use router_protocol::{Claim, NodeView};
 pub use secret::{Access, MAX_SECRET_BYTES, Secret, SecretError, SecretFile, bearer, credentials};

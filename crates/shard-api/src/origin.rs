@@ -3,8 +3,8 @@
 
 use std::net::IpAddr;
 
-use hyper::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
-use hyper::{Method, Uri};
+use axum::http::header::{HOST, HeaderMap, HeaderValue, ORIGIN};
+use axum::http::{Method, Uri};
 
 use crate::Problem;
 
@@ -44,7 +44,7 @@ fn is_of(origin: &HeaderValue, host: &str) -> bool {
 
 /// Whether a host, with or without a port, is a number or `localhost`.
 fn is_bare(host: &str) -> bool {
-    let Ok(authority) = host.parse::<hyper::http::uri::Authority>() else { return false };
+    let Ok(authority) = host.parse::<axum::http::uri::Authority>() else { return false };
     let name = authority.host();
     let number = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
     name.eq_ignore_ascii_case("localhost") || number.parse::<IpAddr>().is_ok()
@@ -52,7 +52,7 @@ fn is_bare(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use hyper::header::HeaderName;
+    use axum::http::header::HeaderName;
 
     use super::*;
 

@@ -6,7 +6,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use hyper::header::HeaderValue;
+use axum::http::header::HeaderValue;
 use resp::redis::PasswordCheck;
 use shell::text::{self, BOM, Encoding};
 use subtle::ConstantTimeEq as _;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{ClientError, HttpError};
+use net::http::HttpError;
+
+use crate::ClientError;
 
 /// How long a replica process may leave requests unanswered before it is killed.
 pub const MAX_UNRESPONSIVE: Duration = Duration::from_secs(60);

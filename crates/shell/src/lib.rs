@@ -1,5 +1,5 @@
 //! Shell. What every process of ringkv needs from the outside: clock, randomness, signals, an
-//! orderly end, network types, memory for connections, exit codes. Only this crate reads
+//! orderly end, memory for connections, exit codes. Only this crate reads
 //! the wall clock and entropy; deadlines of tasks are tokio's, which a simulation can stop.
 
 pub mod blocking;
@@ -7,7 +7,6 @@ pub mod budget;
 pub mod clock;
 pub mod drain;
 pub mod exit;
-pub mod net;
 pub mod open_files;
 pub mod panic;
 pub mod program;

@@ -8,12 +8,12 @@ use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use net::{Listening, TcpListener};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use shard_api::router_protocol::Replication;
 use shard_api::{CopyState, Peers, Roster, Secret, Standing};
-use shell::net::{Listening, TcpListener};
 use tokio::sync::watch;
 
 use super::answer::{Body, Refused};

@@ -43,9 +43,9 @@ impl ExecutorLimits {
 #[cfg(test)]
 mod tests {
     use handoff::ClusterId;
+    use net::link::MAX_FRAME_BYTES;
 
     use super::*;
-    use crate::transfer::MAX_FRAME_BYTES;
 
     #[test]
     fn the_largest_commit_fits_a_frame_of_the_journal_and_of_replication() {

@@ -13,10 +13,11 @@ use bytes::Bytes;
 use crd::api::ClusterName;
 use crd::names::{COPY_PORTS, Names};
 use futures_util::future::join_all;
+use net::TcpListener;
+use net::http::HttpClient;
 use shard_api::{
-    CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts, HttpClient, NodeClient,
+    CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts, NodeClient,
 };
-use shell::net::TcpListener;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -245,7 +246,7 @@ impl Host<'_> {
 async fn scrape(api: &HostApi, address: IpAddr) -> Vec<(String, String)> {
     let (copies, client) = (api.state.borrow().copies.clone(), &HttpClient::new(MAX_SILENCE));
     let texts = copies.into_iter().map(|(server, copy)| async move {
-        let url = format!("http://{}/metrics", SocketAddr::new(address, copy.ports.http));
+        let url = net::http::url_of(SocketAddr::new(address, copy.ports.http)) + "/metrics";
         let answer = client.send(Method::GET, &url, Bytes::new(), MAX_SILENCE).await.ok()?;
         Some((server, String::from_utf8_lossy(answer.body()).into_owned()))
     });

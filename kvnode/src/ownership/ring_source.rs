@@ -59,7 +59,7 @@ impl RingReader {
 }
 
 async fn read_coordinator(client: &NodeClient, url: &str) -> Result<RingDocument, String> {
-    let address = url.strip_prefix("http://").unwrap_or(url).trim_end_matches('/');
+    let address = net::http::without_scheme(url);
     let membership = client.membership(address, None).await;
     let document = membership.map_err(|error| error.to_string())?.document;
     document.validate().map_err(|error| error.to_string())?;

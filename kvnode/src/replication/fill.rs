@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::Message;
 use engine::Piece;
+use net::link::{Link, LinkError};
 use shell::blocking;
 use tokio::time::{Instant, sleep};
 
@@ -14,7 +15,6 @@ use super::links::{Broken, Event, Links, MAX_FILL_SILENCE, next};
 use super::storage::CopiedEngine;
 use super::wire::{Frame, Malformed};
 use crate::admin::CopyApi;
-use crate::transfer::{Link, LinkError};
 
 /// Pieces that are on their way, so that both disks and the network work at the same time.
 const MAX_UNCONFIRMED: usize = 4;

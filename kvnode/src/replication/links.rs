@@ -8,10 +8,11 @@ use std::time::Duration;
 use bytes::Bytes;
 use consensus::{CopyId, Message, MessageType};
 use engine::Staging;
+use net::link::{Link, LinkError};
+use net::{BoundedListener, StreamListener, connect_near};
 use parking_lot::Mutex;
 use shard_api::{Access, Secret};
 use shell::blocking::{self, Interrupted};
-use shell::net::{BoundedListener, StreamListener, connect_near};
 use store::StoreError;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::timeout;
@@ -19,7 +20,6 @@ use tokio::time::timeout;
 use super::storage::{CopyDisk, CopyFiles};
 use super::wire::{Frame, Malformed, Report};
 use crate::config::{Config, CopiesConfig, Seat};
-use crate::transfer::{Link, LinkError};
 
 /// Connections at a time; more would be no copies.
 const MAX_CONNECTIONS: usize = 64;

@@ -98,8 +98,7 @@ impl Frame {
             }
             Self::Taken => bytes.put_u8(TAKEN),
         }
-        let length = u32::try_from(bytes.len() - 4).unwrap_or(u32::MAX);
-        bytes[..4].copy_from_slice(&length.to_be_bytes());
+        net::link::set_frame_len(&mut bytes);
         bytes.into()
     }
 

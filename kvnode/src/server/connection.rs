@@ -9,12 +9,12 @@ use std::time::Duration;
 
 use bytes::BytesMut;
 use commands::Session;
+use net::{Stream, close};
 use planted::Bug;
 use resp::redis::Reply;
 use resp::{Command, CommandDecoder, Decoded, ReadAhead};
 use shard_api::router_protocol::{BYE, LEAVING, exec};
 use shell::budget::{Excess, Kept, Share};
-use shell::net::{Stream, close};
 use store::BatchNo;
 use tokio::io::{AsyncReadExt as _, AsyncWrite as _};
 use tokio::sync::watch;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use handoff::{TargetEffect, TargetEvent, TargetFacts, Terms};
-use shell::net::{BoundedListener, TcpListener, TcpStream};
+use net::link::{Link, LinkError};
+use net::{BoundedListener, TcpListener, TcpStream};
 use shell::open_files::{self, Purpose};
 
-use super::link::{Link, LinkError};
 use super::wire::{Hello, Received, Standing, ToSource, ToTarget};
 use super::{Context, DriverLinks};
 use crate::executor::Identity;

@@ -10,15 +10,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use handoff::{HandoffId, Moved, SourceEffect, SourceEvent, SourceFacts, SourceState, Terms};
+use net::connect;
+use net::link::Link;
 use parking_lot::Mutex;
 use shard_api::{Count, Peers, SAMPLED_RECORDS};
-use shell::net::connect;
 use store::BatchNo;
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Context;
-use super::link::Link;
 use super::wire::{Hello, Standing, ToTarget};
 use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutcome};
 use crate::store_work;

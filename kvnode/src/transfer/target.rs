@@ -9,11 +9,11 @@ use std::time::Duration;
 use anyhow::ensure;
 use bytes::Bytes;
 use handoff::{HandoffId, TargetEvent, TargetFacts, TargetState, Terms};
+use net::link::{Link, LinkError};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep_until};
 
-use super::link::{Link, LinkError};
 use super::listener::{answer, event_of, terms_of};
 use super::wire::{Hello, Received, ToSource};
 use super::{Context, Greeted};

@@ -6,6 +6,7 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Server, Version};
+use net::link::{LENGTH_BYTES, LinkError, MAX_SHORT_FRAME_BYTES, frame_len, set_frame_len};
 use ring::{MAX_NAME_BYTES, Point, RangeSet};
 use serde::{Deserialize, Serialize};
 use shard_api::Secret;
@@ -13,18 +14,10 @@ use store::RecordKey;
 
 /// The version of all frames.
 pub(crate) const WIRE_VERSION: u8 = 1;
-/// The longest frame that a source may send once it has greeted. A chunk holds one record at
-/// least, however long, and a message between replicas one whole commit.
-pub(crate) const MAX_FRAME_BYTES: usize = 640 << 20;
-/// The longest greeting, and the longest frame of a target: whoever is not known, and whoever has
-/// little to say, gets no more memory than this.
-pub(crate) const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;
 /// The most ranges that a greeting names: more than the tokens of any one server.
 pub(crate) const MAX_RANGES: usize = 16_384;
 /// What a record costs in a chunk beside its bytes.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 8;
-/// The length in front of a frame.
-pub(crate) const LENGTH_BYTES: usize = 4;
 /// Length, version and kind.
 const HEAD_BYTES: usize = LENGTH_BYTES + 2;
 /// The content of most frames that are no chunk takes less.
@@ -33,14 +26,18 @@ const SHORT_CONTENT_BYTES: usize = 58;
 /// A frame that does not follow the format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("a frame of {length} bytes is over the limit of {limit}")]
-    TooLong { length: usize, limit: usize },
     #[error("a frame has version {0}, this program reads {WIRE_VERSION}")]
     Version(u8),
     #[error("a frame of kind {0} is not known here")]
     Kind(u8),
     #[error("a frame is cut short or holds impossible values")]
     Malformed,
+}
+
+impl From<WireError> for LinkError {
+    fn from(error: WireError) -> Self {
+        Self::Protocol(error.into())
+    }
 }
 
 impl From<TryGetError> for WireError {
@@ -138,16 +135,6 @@ const YES: u8 = 67;
 const NO: u8 = 68;
 const SETTLED: u8 = 69;
 const FAILED: u8 = 70;
-
-/// The length of the next frame after its length field, or `None` where that is not there yet.
-pub(crate) fn frame_len(buffer: &[u8], limit: usize) -> Result<Option<usize>, WireError> {
-    let Some(length) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
-    let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| WireError::Malformed)?;
-    if length > limit {
-        return Err(WireError::TooLong { length, limit });
-    }
-    Ok(Some(length))
-}
 
 impl ToTarget {
     /// The frame with its length in front.
@@ -276,10 +263,7 @@ fn frame(content_bytes: usize, write: impl FnOnce(&mut BytesMut)) -> Bytes {
     out.put_u32(0);
     out.put_u8(WIRE_VERSION);
     write(&mut out);
-    let length = u32::try_from(out.len() - LENGTH_BYTES).unwrap_or(u32::MAX);
-    if let Some(head) = out.first_chunk_mut::<LENGTH_BYTES>() {
-        *head = length.to_be_bytes();
-    }
+    set_frame_len(&mut out);
     out.freeze()
 }
 

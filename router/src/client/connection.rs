@@ -6,8 +6,8 @@ use std::pin::pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
+use net::{TcpStream, canonical};
 use resp::{CommandDecoder, Decoded, Limits, ProtocolError, ReadAhead};
-use shell::net::{TcpStream, canonical};
 use tokio::io::AsyncReadExt;
 use tokio::sync::oneshot;
 

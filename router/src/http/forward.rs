@@ -9,8 +9,8 @@ use axum::http::{HeaderValue, Method, StatusCode, Uri, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use bytes::Bytes;
+use net::http::HttpClient;
 use serde_json::{Value, json};
-use shard_api::HttpClient;
 
 use super::{Administration, Api, HttpError};
 #[cfg(feature = "kubernetes")]
@@ -99,7 +99,7 @@ async fn ask(
     let is_change = method == Method::POST;
     let mut client = HttpClient::new(CONNECT_WAIT);
     if let Some(token) = &api.0.access.token {
-        client = client.with_bearer(token);
+        client = client.with_authorization(token.bearer());
     }
     let answer = client.send(method, &format!("{coordinator}{path}"), body, WAIT).await;
     answer.map_err(|cause| {

@@ -5,8 +5,8 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::http::Method;
 use handoff::ClusterId;
+use net::{TcpListener, TcpStream};
 use rebalance::{Coordinator, CoordinatorConfig, FileRingStore};
-use shell::net::{TcpListener, TcpStream};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::{Api, routes};

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use bytes::Bytes;
 use handoff::{Cursor, Moved, TargetEvent, TargetFacts, TargetState};
+use net::link::{LENGTH_BYTES, Link, LinkError};
 use planted::Bug;
 use ring::{Point, RangeSet};
 use store::RecordKey;
@@ -14,8 +15,7 @@ use tokio::time::Instant;
 
 use super::Driver;
 use crate::store_work;
-use crate::transfer::link::{Link, LinkError};
-use crate::transfer::wire::{End, LENGTH_BYTES, Received, ToSource, ToTarget};
+use crate::transfer::wire::{End, Received, ToSource, ToTarget};
 
 /// Applied at once, at most one frame more.
 const APPLY_BYTES: usize = 1 << 20;

@@ -8,10 +8,10 @@ use std::net::TcpStream;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use handoff::{HandoffId, Incarnation, Server, Terms};
+use net::link::{LENGTH_BYTES, MAX_FRAME_BYTES, frame_len};
 use ring::RangeSet;
 
 use crate::tests::cluster::terms;
-use crate::transfer::wire::{LENGTH_BYTES, MAX_FRAME_BYTES, frame_len};
 
 const ID: HandoffId = HandoffId(7);
 const EPOCH: u64 = 5;

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use handoff::{Incarnation, Server};
+use net::link::MAX_FRAME_BYTES;
 use proptest::prelude::*;
 use ring::RingRange;
 
@@ -104,17 +105,6 @@ fn a_frame_of_another_version_or_kind_is_refused() {
     assert_eq!(ToTarget::decode(head(newer, GIVEN)), Err(WireError::Version(newer)));
     assert_eq!(ToTarget::decode(head(WIRE_VERSION, NO)), Err(WireError::Kind(NO)));
     assert_eq!(ToSource::decode(head(WIRE_VERSION, GIVEN)), Err(WireError::Kind(GIVEN)));
-}
-
-#[test]
-fn the_length_of_a_frame_is_bounded() {
-    let head = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
-    for limit in [MAX_SHORT_FRAME_BYTES, MAX_FRAME_BYTES] {
-        assert_eq!(frame_len(&head(limit), limit), Ok(Some(limit)));
-        let too_long = WireError::TooLong { length: limit + 1, limit };
-        assert_eq!(frame_len(&head(limit + 1), limit), Err(too_long));
-    }
-    assert_eq!(frame_len(&head(5)[..3], MAX_FRAME_BYTES), Ok(None));
 }
 
 #[test]

@@ -1,25 +1,25 @@
 //! Shell. A client: writes and reads through the routers, and notes everything.
 
-use std::io;
-use std::rc::Rc;
-use std::time::Duration;
+use std::{io};
+use std::rc::{Rc};
+use std::time::{Duration};
 
-use anyhow::bail;
-use bytes::BytesMut;
-use judge::INCR;
-use judge::append::Action as Increment;
-use judge::client_error::ErrorKind;
-use judge::key_group::Call;
-use judge::random::Random;
+use anyhow::{bail};
+use bytes::{BytesMut};
+use judge::{INCR};
+use judge::append::{Action as Increment};
+use judge::client_error::{ErrorKind};
+use judge::key_group::{Call};
+use judge::random::{Random};
 use judge::register::{Action, NIL};
 use resp::{Command, Limits, ReplyDecoder, Value};
-use shell::net::TcpStream;
-use shell::simulation::next_u64;
+use net::{TcpStream};
+use shell::simulation::{next_u64};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::time::{sleep, timeout};
 
-use super::RESP_PORT;
-use crate::plan::ROUTERS;
+use super::{RESP_PORT};
+use crate::plan::{ROUTERS};
 use crate::stage::{Stage, Work};
 
 /// How long a client waits for an answer.

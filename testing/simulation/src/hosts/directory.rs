@@ -1,23 +1,24 @@
 //! Shell. What a Kubernetes API server is to ringkv: it keeps the ring document, replaces it by
 //! compare-and-swap, and tells where the servers are.
 
-use std::rc::Rc;
-use std::time::Duration;
+use std::rc::{Rc};
+use std::time::{Duration};
 
 use axum::extract::{Query, State};
 use axum::http::{Method, StatusCode};
-use axum::routing::get;
+use axum::routing::{get};
 use axum::{Json, Router};
-use bytes::Bytes;
+use bytes::{Bytes};
 use rebalance::{RingStore, RingStoreError};
-use ring::RingDocument;
+use ring::{RingDocument};
 use serde::{Deserialize, Serialize};
-use shard_api::{HttpClient, Membership};
-use shell::net::{Sharing, TcpListener, listen};
-use tokio::sync::watch;
+use shard_api::{Membership};
+use net::http::{HttpClient};
+use net::{Sharing, TcpListener, listen};
+use tokio::sync::{watch};
 
 use super::{HTTP_PORT, any};
-use crate::stage::Stage;
+use crate::stage::{Stage};
 
 /// Where it is.
 pub(crate) const URL: &str = "http://directory:5000";

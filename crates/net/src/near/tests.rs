@@ -3,7 +3,7 @@ use std::net::Ipv4Addr;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::net::{Sharing, listen};
+use crate::{Sharing, listen};
 
 /// More than the buffers of a socket hold.
 const MUCH: usize = 4 << 20;

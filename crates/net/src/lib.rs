@@ -1,9 +1,15 @@
-//! Shell. The network types to use everywhere. In a simulation they are those of a simulated
-//! network, with the same methods.
+//! Shell. The listeners, connectors and framing of all connections that ringkv accepts or opens.
+//!
+//! TCP connections come from [`listen`] and [`connect`]. [`StreamListener`] and [`connect_near`]
+//! add shortcuts within one process or machine. On top of these, [`link`] carries length-prefixed
+//! frames and [`http`] carries HTTP/1.1. With the feature `simulation`, the same types use a
+//! simulated network.
 
 use std::net::SocketAddr;
 
 mod accept;
+pub mod http;
+pub mod link;
 #[cfg(not(feature = "simulation"))]
 mod near;
 #[cfg(feature = "simulation")]

@@ -1,34 +1,75 @@
-//! Shell. One connection between source and target: frames in, frames out.
+//! Shell. A connection that carries frames, each preceded by its length as a big-endian `u32`.
+//! Handoffs and replication use it.
 //!
-//! Frames are written by a task of their own, so that a peer that does not read never keeps a
-//! driver from hearing it. What waits to be written is bounded by the source's window; a target
-//! answers in few bytes.
+//! A separate task writes the frames, so a peer that does not read can still be heard. The send
+//! queue has no limit of its own: each protocol limits the data that it has in flight.
 
 use std::io;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
-use shell::net::{Stream, TcpStream};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::sync::mpsc;
 
-use super::wire::{LENGTH_BYTES, MAX_FRAME_BYTES, MAX_SHORT_FRAME_BYTES, WireError, frame_len};
+use crate::{Stream, TcpStream};
 
+/// The size of the length prefix.
+pub const LENGTH_BYTES: usize = 4;
+/// The longest frame after [`Link::expect_records`]. A chunk of a handoff holds at least one
+/// record, however long, and a message between replicas holds one whole commit.
+pub const MAX_FRAME_BYTES: usize = 640 << 20;
+/// The longest frame before that, which limits the memory that an unknown peer can take.
+pub const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;
 /// The most that is read at once: who announces a long frame gets memory as it comes.
 const READ_BYTES: usize = 1 << 20;
 
 /// Why a connection is of no more use.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum LinkError {
+pub enum LinkError {
+    /// The peer closed the connection.
     #[error("the connection ended")]
     Ended,
+    /// Reading failed.
     #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
+    /// A frame is too long, or its content is invalid.
     #[error("the peer does not follow the protocol: {0}")]
-    Wire(#[from] WireError),
+    Protocol(#[source] Box<dyn std::error::Error + Send + Sync>),
+}
+
+/// A frame announces more bytes than the receiver accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a frame of {length} bytes is over the limit of {limit}")]
+pub struct TooLong {
+    length: usize,
+    limit: usize,
+}
+
+impl From<TooLong> for LinkError {
+    fn from(error: TooLong) -> Self {
+        Self::Protocol(error.into())
+    }
+}
+
+/// The length, without the prefix, of the frame at the start of the buffer. `None` if the prefix
+/// is incomplete.
+///
+/// # Errors
+/// The length exceeds `limit`.
+pub fn frame_len(buffer: &[u8], limit: usize) -> Result<Option<usize>, TooLong> {
+    let Some(prefix) = buffer.first_chunk::<LENGTH_BYTES>() else { return Ok(None) };
+    let length = usize::try_from(u32::from_be_bytes(*prefix)).unwrap_or(usize::MAX);
+    if length > limit { Err(TooLong { length, limit }) } else { Ok(Some(length)) }
+}
+
+/// Fills in the prefix of a frame whose first [`LENGTH_BYTES`] were reserved for it.
+pub fn set_frame_len(frame: &mut [u8]) {
+    if let Some((prefix, content)) = frame.split_first_chunk_mut::<LENGTH_BYTES>() {
+        *prefix = u32::try_from(content.len()).unwrap_or(u32::MAX).to_be_bytes();
+    }
 }
 
 /// Both directions of a connection.
-pub(crate) struct Link {
+pub struct Link {
     from: Box<dyn AsyncRead + Send + Sync + Unpin>,
     buffer: BytesMut,
     max_frame_bytes: usize,
@@ -36,12 +77,13 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    pub(crate) fn new(stream: TcpStream) -> Self {
+    /// A link over TCP. It must be created inside a runtime.
+    pub fn new(stream: TcpStream) -> Self {
         Self::of_halves(stream.into_split())
     }
 
     /// Over the shortest way that there is.
-    pub(crate) fn near(stream: Stream) -> Self {
+    pub fn near(stream: Stream) -> Self {
         Self::of_halves(tokio::io::split(stream))
     }
 
@@ -57,22 +99,22 @@ impl Link {
     }
 
     /// The peer has greeted and may send records, which are long.
-    pub(crate) const fn expect_records(&mut self) {
+    pub const fn expect_records(&mut self) {
         self.max_frame_bytes = MAX_FRAME_BYTES;
     }
 
     /// Sends a frame; that it was not sent shows when the link is read.
-    pub(crate) fn send(&self, frame: Bytes) {
+    pub fn send(&self, frame: Bytes) {
         let _ = self.to.send(frame);
     }
 
     /// For whoever else sends frames.
-    pub(crate) fn sender(&self) -> mpsc::UnboundedSender<Bytes> {
+    pub fn sender(&self) -> mpsc::UnboundedSender<Bytes> {
         self.to.clone()
     }
 
     /// The next frame without its length. May be dropped at any time and called again.
-    pub(crate) async fn next(&mut self) -> Result<Bytes, LinkError> {
+    pub async fn next(&mut self) -> Result<Bytes, LinkError> {
         loop {
             if let Some(frame) = self.buffered()? {
                 return Ok(frame);
@@ -117,9 +159,8 @@ async fn write(mut into: impl AsyncWrite + Unpin, mut frames: mpsc::UnboundedRec
 
 #[cfg(test)]
 mod tests {
-    use shell::net::TcpListener;
-
     use super::*;
+    use crate::TcpListener;
 
     /// What comes of a first frame that announces so many bytes and is that long.
     async fn receive(announced: usize, from_a_source: bool) -> Result<usize, LinkError> {
@@ -136,12 +177,26 @@ mod tests {
         link.next().await.map(|frame| frame.len())
     }
 
+    #[test]
+    fn the_length_of_a_frame_is_bounded() {
+        let head = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
+        for limit in [MAX_SHORT_FRAME_BYTES, MAX_FRAME_BYTES] {
+            assert_eq!(frame_len(&head(limit), limit), Ok(Some(limit)));
+            let too_long = TooLong { length: limit + 1, limit };
+            assert_eq!(frame_len(&head(limit + 1), limit), Err(too_long));
+        }
+        assert_eq!(frame_len(&head(5)[..3], MAX_FRAME_BYTES), Ok(None));
+    }
+
     #[tokio::test]
     async fn a_stranger_gets_little_memory() {
         let limit = MAX_SHORT_FRAME_BYTES;
         assert_eq!(receive(limit, false).await.expect("taken"), limit);
         let refused = receive(limit + 1, false).await;
-        assert!(matches!(refused, Err(LinkError::Wire(WireError::TooLong { .. }))), "{refused:?}");
+        assert!(
+            matches!(refused, Err(LinkError::Protocol(ref error)) if error.is::<TooLong>()),
+            "{refused:?}"
+        );
         assert_eq!(receive(limit + 1, true).await.expect("taken"), limit + 1);
     }
 }

@@ -8,7 +8,7 @@ pub(crate) use simulated::Connector;
 use std::time::Duration;
 
 #[cfg(not(feature = "simulation"))]
-use shell::net::{KEEPALIVE_AFTER, KEEPALIVE_EVERY};
+use crate::{KEEPALIVE_AFTER, KEEPALIVE_EVERY};
 
 /// A connector that gives up a connection that takes longer than this to be made.
 #[cfg(not(feature = "simulation"))]
@@ -38,7 +38,8 @@ mod simulated {
     use hyper::rt::{Read, ReadBufCursor, Write};
     use hyper_util::client::legacy::connect::{Connected, Connection};
     use hyper_util::rt::TokioIo;
-    use shell::net::TcpStream;
+
+    use crate::TcpStream;
 
     /// Connects over the simulated network.
     #[derive(Clone, Debug)]

@@ -9,8 +9,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 
-use crate::Secret;
-use crate::connector::{Connector, connector};
+use super::connector::{Connector, connector};
 
 /// The most bytes of an answer.
 pub const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -45,10 +44,10 @@ impl HttpClient {
         Self { client, authorization: None }
     }
 
-    /// The same client; it shows this secret with every request.
+    /// The same client; it sends this Authorization header with every request.
     #[must_use]
-    pub fn with_bearer(self, secret: &Secret) -> Self {
-        Self { authorization: Some(secret.bearer()), ..self }
+    pub fn with_authorization(self, authorization: HeaderValue) -> Self {
+        Self { authorization: Some(authorization), ..self }
     }
 
     /// Sends a request with a body of JSON, or none, and reads the whole answer, whatever its

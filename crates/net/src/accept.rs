@@ -6,12 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use shell::seldom::Seldom;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
-
-use crate::seldom::Seldom;
 
 /// Pause after a failure that is not of one connection, as when there are no files left.
 const PAUSE: Duration = Duration::from_millis(50);

@@ -1,0 +1,10 @@
+//! Shell. HTTP/1.1 between the processes of ringkv: a server, a client, and their URLs.
+
+mod client;
+mod connector;
+mod server;
+mod url;
+
+pub use client::{HttpClient, HttpError, MAX_ANSWER_BYTES};
+pub use server::{serve, serve_writes};
+pub use url::{address_of, base_url, url_of, without_scheme};

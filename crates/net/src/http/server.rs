@@ -1,0 +1,138 @@
+//! Shell. Serves HTTP/1.1 so that no client takes more than its share: the number of connections is
+//! bounded, and so is the time that the head of a request, or the next request, may take to come.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use axum::Router;
+use hyper::server::conn::http1;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::graceful::GracefulShutdown;
+use hyper_util::service::TowerToHyperService;
+use shell::open_files::{self, Purpose};
+
+use crate::{BoundedListener, TcpListener};
+
+/// Connections at a time; one more is closed. Enough for pools of clients that keep theirs.
+const MAX_CONNECTIONS: usize = 4_096;
+/// How long the head of a request may take from when one is waited for. It is longer than pools
+/// keep a connection, so that none is closed in the moment in which it is used again.
+const MAX_HEAD_WAIT: Duration = Duration::from_secs(75);
+
+/// Serves until `stop` completes, and then until the requests in flight are answered.
+pub async fn serve(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
+    serve_some(listener, routes, stop, max_connections(), protocol(MAX_HEAD_WAIT)).await;
+}
+
+/// The same, but a request that has arrived is carried out even if its client closes the
+/// connection without waiting for the response.
+pub async fn serve_writes(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
+    let mut http = protocol(MAX_HEAD_WAIT);
+    http.half_close(true);
+    serve_some(listener, routes, stop, max_connections(), http).await;
+}
+
+fn max_connections() -> usize {
+    open_files::at_most(MAX_CONNECTIONS, Purpose::Requests)
+}
+
+fn protocol(max_head_wait: Duration) -> http1::Builder {
+    let mut http = http1::Builder::new();
+    http.timer(TokioTimer::new()).header_read_timeout(max_head_wait);
+    http
+}
+
+async fn serve_some(
+    listener: TcpListener,
+    routes: Router,
+    stop: impl Future<Output = ()>,
+    max_connections: usize,
+    http: http1::Builder,
+) {
+    let mut listener = BoundedListener::new(listener, "HTTP", max_connections);
+    let (open, mut stop) = (GracefulShutdown::new(), pin!(stop));
+    loop {
+        let (stream, slot) = tokio::select! {
+            accepted = listener.accept() => accepted,
+            () = &mut stop => break,
+        };
+        let service = TowerToHyperService::new(routes.clone());
+        let connection = open.watch(http.serve_connection(TokioIo::new(stream), service));
+        tokio::spawn(async move {
+            if let Err(error) = connection.await {
+                tracing::debug!(%error, "an HTTP connection ended");
+            }
+            drop(slot);
+        });
+    }
+    drop(listener);
+    open.shutdown().await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::SocketAddr;
+
+    use axum::routing::get;
+    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+    use super::*;
+    use crate::TcpStream;
+
+    const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nhost: here\r\nconnection: close\r\n\r\n";
+
+    async fn start(
+        max_connections: usize,
+        max_head_wait: Duration,
+    ) -> (SocketAddr, shell::drain::Drain) {
+        let (drain, token) = shell::drain::channel();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("bound");
+        let routes = Router::new().route("/", get(async || "here\n"));
+        let stop = async move { token.signaled().await };
+        tokio::spawn(serve_some(listener, routes, stop, max_connections, protocol(max_head_wait)));
+        (address, drain)
+    }
+
+    /// What comes after sending this, until the other side closes.
+    async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
+        let mut stream = TcpStream::connect(address).await.expect("a connection");
+        stream.write_all(bytes).await.expect("sent");
+        let mut answer = Vec::new();
+        let _ = stream.read_to_end(&mut answer).await;
+        String::from_utf8(answer).expect("text")
+    }
+
+    #[tokio::test]
+    async fn a_head_that_does_not_come_ends_the_connection() {
+        let (address, _drain) = start(9, Duration::from_millis(10)).await;
+        for head in [&b""[..], b"GET / HTTP/1.1\r\nx-slow: "] {
+            let answer = exchange(address, head).await;
+            assert!(!answer.contains("200"), "{answer}");
+        }
+        assert!(exchange(address, REQUEST).await.ends_with("here\n"));
+    }
+
+    #[tokio::test]
+    async fn connections_are_bounded() {
+        let (address, _drain) = start(1, MAX_HEAD_WAIT).await;
+        let mut first = TcpStream::connect(address).await.expect("a connection");
+        first.write_all(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n").await.expect("sent");
+        let mut byte = [0];
+        first.read_exact(&mut byte).await.expect("an answer");
+        assert_eq!(exchange(address, b"").await, "");
+        drop(first);
+        while !exchange(address, REQUEST).await.ends_with("here\n") {
+            tokio::task::yield_now().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn it_ends_when_told_to() {
+        let (drain, token) = shell::drain::channel();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let served = serve(listener, Router::new(), token.signaled());
+        drain.start();
+        served.await;
+    }
+}
