@@ -6,12 +6,10 @@ mod lone_writer;
 mod output;
 mod walk;
 
-use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::task::Poll;
 
 use commands::Session;
 use net::{Acceptor, Listening, Refusals, Stream, StreamListener};
@@ -29,9 +27,6 @@ use crate::metrics::Metrics;
 use connection::Connection;
 use data_thread::DataThread;
 use lone_writer::LoneWriter;
-
-/// Connections that are taken at the end though they were not yet accepted.
-const MAX_WAITING: usize = 1_024;
 
 /// What the data thread is made of.
 pub(crate) struct DataServer {
@@ -122,24 +117,15 @@ async fn answer_requests(
 /// Accepts until it is time to drain; returns when every connection has ended.
 async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
     let mut clients = Clients::new(thread);
-    let mut acceptor = Acceptor::default();
+    let mut acceptor = Acceptor::new(listener);
     loop {
-        let accepted = tokio::select! {
+        tokio::select! {
             () = thread.drain.signaled() => break,
-            Some(_) = clients.connections.join_next() => continue,
-            accepted = listener.accept() => accepted,
-        };
-        if let Some((stream, address)) = acceptor.check(accepted).await {
-            clients.take(stream, address);
+            Some(_) = clients.connections.join_next() => {}
+            (stream, address) = acceptor.accept() => clients.take(stream, address),
         }
     }
-    for _ in 0..MAX_WAITING {
-        // The system has made these connections already; closing the listener would cut them.
-        let waiting = poll_fn(|cx| Poll::Ready(listener.poll_accept(cx))).await;
-        let Poll::Ready(Ok((stream, address))) = waiting else { break };
-        clients.take(stream, address);
-    }
-    drop(listener);
+    acceptor.into_backlog().for_each(|(stream, address)| clients.take(stream, address));
     clients.end().await;
 }
 

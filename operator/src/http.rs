@@ -1,6 +1,5 @@
 //! Shell. Health and metrics of the operator over HTTP.
 
-use std::io;
 use std::sync::Arc;
 
 use axum::Router;
@@ -18,22 +17,14 @@ const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset
 /// Answers until it is time to finish. An operator that waits for the lead is ready too: it is
 /// there to take over. One that cannot reach the API server or reconcile a cluster is not ready. It
 /// stays alive, because a restart would repair neither and would reset all healing timers.
-///
-/// # Errors
-/// The listener failed.
-pub(crate) async fn serve(
-    listener: TcpListener,
-    metrics: Arc<Metrics>,
-    drain: DrainToken,
-) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, metrics: Arc<Metrics>, drain: DrainToken) {
     let routes = Router::new()
         .route("/healthz", get(health))
         .route("/readyz", get(readiness))
         .route("/metrics", get(metrics_text))
         .fallback(async || (StatusCode::NOT_FOUND, "see /healthz, /readyz and /metrics\n"))
         .with_state(metrics);
-    let finish = async move { drain.signaled().await };
-    axum::serve(listener, routes).with_graceful_shutdown(finish).await
+    net::http::serve(listener, routes, drain.signaled()).await;
 }
 
 async fn health(State(metrics): State<Arc<Metrics>>) -> String {

@@ -6,7 +6,6 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::FutureExt as _;
 use futures_util::future::join;
 use net::{Acceptor, Listening, Refusals, TcpListener, TcpStream};
 use resp::Command;
@@ -23,9 +22,6 @@ use crate::stall_clock::LOOK_EVERY;
 use crate::table::Table;
 use crate::thread::Thread;
 use crate::worker::Worker;
-
-/// Connections that are taken at the end though they were not yet accepted.
-const MAX_WAITING: usize = 1_024;
 
 /// A command from another thread, and where its answer goes.
 pub(crate) type Request = (Command, oneshot::Sender<Bytes>);
@@ -61,12 +57,17 @@ impl DataThread {
         }
         let requests = spawn_local(take_requests(requests, Rc::clone(&worker)));
         let mut refusals = Refusals::default();
+        let mut acceptor = Acceptor::new(listener);
+        let accepting = async {
+            loop {
+                take(acceptor.accept().await.0, &worker, &mut refusals);
+            }
+        };
         tokio::select! {
-            () = accept(&listener, &worker, &mut refusals) => {}
+            () = accepting => {}
             () = drain.signaled() => {}
         }
-        take_waiting(&listener, &worker, &mut refusals);
-        drop(listener);
+        acceptor.into_backlog().for_each(|(stream, _)| take(stream, &worker, &mut refusals));
         worker.drain_clients();
         let wait = worker.thread.config.drain_wait;
         let (busy, limit) = (Instant::now() + wait / 2, Instant::now() + wait);
@@ -88,25 +89,6 @@ impl DataThread {
         keeping.inspect(|keeping| keeping.abort());
         worker.leave_servers();
         Ok(())
-    }
-}
-
-async fn accept(listener: &TcpListener, worker: &Rc<Worker>, refusals: &mut Refusals) {
-    let mut acceptor = Acceptor::default();
-    loop {
-        if let Some((stream, _)) = acceptor.check(listener.accept().await).await {
-            take(stream, worker, refusals);
-        }
-    }
-}
-
-/// Takes the connections that the system has made already; closing the listener would cut them.
-fn take_waiting(listener: &TcpListener, worker: &Rc<Worker>, refusals: &mut Refusals) {
-    for _ in 0..MAX_WAITING {
-        match listener.accept().now_or_never() {
-            Some(Ok((stream, _))) => take(stream, worker, refusals),
-            Some(Err(_)) | None => return,
-        }
     }
 }
 

@@ -97,7 +97,8 @@ pub(super) async fn run(
     let mut signals = Shutdown::listen(false).context("listen for signals")?;
 
     let api = Api { coordinator: coordinator.clone(), fleet: Arc::clone(&fleet) };
-    let http = tokio::spawn(async move { axum::serve(listener, http::routes(api, token)).await });
+    let http =
+        tokio::spawn(net::http::serve(listener, http::routes(api, token), std::future::pending()));
     fleet.start_known()?;
     let (name, log) = ("router".to_owned(), fleet.data().log("router"));
     let role = Role { name, log, console: console.clone(), kill: Arc::default() };

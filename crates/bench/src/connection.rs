@@ -1,14 +1,17 @@
 //! Shell. One connection to the target.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::{Pin, pin};
+use std::task::Poll;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use net::TcpStream;
 use resp::{Limits, ReplyDecoder};
 use shard_api::Secret;
-use tokio::io::{AsyncReadExt, Interest};
-use tokio::net::TcpStream;
+use tokio::io::{AsyncReadExt, AsyncWrite as _};
 
 /// How much is read at a time.
 const READ_BYTES: usize = 16 * 1024;
@@ -35,8 +38,7 @@ impl Connection {
         within: Duration,
     ) -> io::Result<Self> {
         let connecting = async {
-            let stream = TcpStream::connect(addresses).await?;
-            stream.set_nodelay(true)?;
+            let stream = net::connect(addresses).await?;
             let limits = Limits { max_reply_bytes: MAX_REPLY_BYTES, ..Limits::default() };
             let input = BytesMut::with_capacity(READ_BYTES);
             let mut connection = Self { stream, decoder: ReplyDecoder::new(limits), input };
@@ -70,28 +72,16 @@ impl Connection {
     /// should be taken in first (false): a server may write before it reads on.
     #[inline]
     pub(crate) async fn write(&mut self, out: &[u8], sent: &mut usize) -> io::Result<bool> {
-        loop {
-            let rest = out.get(*sent..).unwrap_or_default();
-            if rest.is_empty() {
-                return Ok(true);
-            }
-            match self.stream.try_write(rest) {
-                Ok(count) => *sent += count,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    let ready = self.stream.ready(Interest::READABLE | Interest::WRITABLE).await?;
-                    if ready.is_readable() {
-                        self.input.reserve(READ_BYTES);
-                        match self.stream.try_read_buf(&mut self.input) {
-                            Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
-                            Ok(_) => return Ok(false),
-                            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                            Err(error) => return Err(error),
-                        }
-                    }
+        poll_fn(|cx| {
+            while let Some(rest @ [_, ..]) = out.get(*sent..) {
+                match Pin::new(&mut self.stream).poll_write(cx, rest)? {
+                    Poll::Ready(count) => *sent += count,
+                    Poll::Pending => return pin!(self.fill()).poll(cx).map_ok(|()| false),
                 }
-                Err(error) => return Err(error),
             }
-        }
+            Poll::Ready(Ok(true))
+        })
+        .await
     }
 
     /// Waits for more bytes.

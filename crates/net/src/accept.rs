@@ -2,7 +2,9 @@
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use bytes::BytesMut;
@@ -14,6 +16,8 @@ use tokio::time::{sleep, timeout};
 
 /// Pause after a failure that is not of one connection, as when there are no files left.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The most connections that are still accepted when a listener closes.
+const MAX_BACKLOG: usize = 1_024;
 /// Clients that are being told at a time that there are too many: they take files, too.
 const MAX_REFUSED: usize = 32;
 /// How long the other side may take to read the last words and end its side.
@@ -21,27 +25,49 @@ const CLOSE_WAIT: Duration = Duration::from_millis(200);
 /// Room for what is read meanwhile, and thrown away.
 const REST_BYTES: usize = 4 << 10;
 
-/// For whoever takes the connections of a listener.
-#[derive(Debug, Default)]
-pub struct Acceptor {
+/// Accepts connections from a listener, and outlasts its failures.
+#[derive(Debug)]
+pub struct Acceptor<L> {
+    listener: L,
     failures: Seldom,
 }
 
-impl Acceptor {
-    /// What was accepted, if anything was. After a failure that is not of a single connection there
-    /// is a pause, so that nobody tries all the time.
-    pub async fn check<T>(&mut self, accepted: io::Result<T>) -> Option<T> {
-        let error = match accepted {
-            Ok(accepted) => return Some(accepted),
-            Err(error) => error,
-        };
-        if !is_of_one_connection(&error) {
-            if let Some(times) = self.failures.tell() {
-                tracing::warn!(%error, times, "cannot take connections");
+impl<L: Accept> Acceptor<L> {
+    /// Takes over the listener.
+    pub fn new(listener: L) -> Self {
+        Self { listener, failures: Seldom::default() }
+    }
+
+    /// The next connection and its peer's address. Cancelling this loses no connection.
+    pub async fn accept(&mut self) -> (L::Stream, SocketAddr) {
+        loop {
+            match self.listener.next().await {
+                Ok(accepted) => return accepted,
+                Err(error) => pause_after(error, &mut self.failures).await,
             }
-            sleep(PAUSE).await;
         }
-        None
+    }
+
+    /// Closes the listener, but first yields the connections that the operating system has already
+    /// established, which closing would reset.
+    pub fn into_backlog(self) -> impl Iterator<Item = (L::Stream, SocketAddr)> {
+        let next = move || match pin!(self.listener.next())
+            .poll(&mut Context::from_waker(Waker::noop()))
+        {
+            Poll::Ready(accepted) => accepted.ok(),
+            Poll::Pending => None,
+        };
+        std::iter::from_fn(next).take(MAX_BACKLOG)
+    }
+}
+
+/// Avoids a busy loop on a failure that is not limited to one connection.
+async fn pause_after(error: io::Error, failures: &mut Seldom) {
+    if !is_of_one_connection(&error) {
+        if let Some(times) = failures.tell() {
+            tracing::warn!(%error, times, "cannot take connections");
+        }
+        sleep(PAUSE).await;
     }
 }
 
@@ -78,11 +104,10 @@ impl Accept for super::StreamListener {
 
 /// Takes connections, a bounded number at a time. One more is closed.
 pub struct BoundedListener<L> {
-    listener: L,
     kind: &'static str,
     max_connections: usize,
     slots: Arc<Semaphore>,
-    acceptor: Acceptor,
+    acceptor: Acceptor<L>,
     refusals: Seldom,
 }
 
@@ -90,15 +115,14 @@ impl<L: Accept> BoundedListener<L> {
     /// `kind` names the connections in the log.
     pub fn new(listener: L, kind: &'static str, max_connections: usize) -> Self {
         let slots = Arc::new(Semaphore::new(max_connections));
-        let (acceptor, refusals) = (Acceptor::default(), Seldom::default());
-        Self { listener, kind, max_connections, slots, acceptor, refusals }
+        let (acceptor, refusals) = (Acceptor::new(listener), Seldom::default());
+        Self { kind, max_connections, slots, acceptor, refusals }
     }
 
     /// The next connection, and its place, which is free again once that is dropped.
     pub async fn accept(&mut self) -> (L::Stream, OwnedSemaphorePermit) {
         loop {
-            let accepted = self.listener.next().await;
-            let Some((stream, _)) = self.acceptor.check(accepted).await else { continue };
+            let (stream, _) = self.acceptor.accept().await;
             if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
                 return (stream, slot);
             }
@@ -171,13 +195,20 @@ mod tests {
 
     #[tokio::test]
     async fn only_lasting_failures_are_waited_out() {
-        let (mut acceptor, began) = (Acceptor::default(), Instant::now());
-        assert_eq!(acceptor.check(Ok(7)).await, Some(7));
-        let gone: io::Result<()> = Err(ErrorKind::ConnectionAborted.into());
-        assert_eq!(acceptor.check(gone).await, None);
-        assert!(began.elapsed() < PAUSE);
-        let no_files: io::Result<()> = Err(io::Error::from_raw_os_error(24));
-        assert_eq!(acceptor.check(no_files).await, None);
+        let (mut failures, began) = (Seldom::default(), Instant::now());
+        let gone = pause_after(ErrorKind::ConnectionAborted.into(), &mut failures);
+        assert!(pin!(gone).poll(&mut Context::from_waker(Waker::noop())).is_ready());
+        pause_after(io::Error::from_raw_os_error(24), &mut failures).await;
         assert!(began.elapsed() >= PAUSE);
+    }
+
+    #[tokio::test]
+    async fn established_connections_outlive_their_listener() {
+        let listener = crate::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let mut acceptor = Acceptor::new(listener);
+        let clients = [(); 3].map(|()| std::net::TcpStream::connect(address).unwrap());
+        let first = acceptor.accept().await;
+        assert_eq!([first].into_iter().chain(acceptor.into_backlog()).count(), clients.len());
     }
 }

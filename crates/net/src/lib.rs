@@ -21,14 +21,9 @@ mod unix;
 
 pub use accept::{Accept, Acceptor, BoundedListener, Refusals, close};
 #[cfg(feature = "simulation")]
-pub use simulated::{
-    Listening, OwnedReadHalf, OwnedWriteHalf, TcpListener, TcpStream, connect, listen,
-};
+pub use simulated::{Listening, TcpListener, TcpStream, connect, listen};
 #[cfg(not(feature = "simulation"))]
-pub use system::{
-    KEEPALIVE_AFTER, KEEPALIVE_EVERY, Listening, OwnedReadHalf, OwnedWriteHalf, TcpListener,
-    TcpStream, connect, listen,
-};
+pub use system::{Listening, TcpListener, TcpStream, connect, listen};
 
 // In a simulation every process has a host of its own.
 #[cfg(not(feature = "simulation"))]

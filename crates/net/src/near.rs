@@ -55,8 +55,7 @@ impl StreamListener {
         std::future::poll_fn(|cx| self.poll_accept(cx)).await
     }
 
-    /// As [`StreamListener::accept`], if there is one.
-    pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
+    fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(Stream, SocketAddr)>> {
         let from = SocketAddr::new(self.address.ip(), 0);
         if let Poll::Ready(Some(stream)) = lock(&self.near).poll_recv(cx) {
             return Poll::Ready(Ok((Stream::Memory(stream, self.address), from)));

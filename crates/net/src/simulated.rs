@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 
 pub use turmoil::net::TcpStream;
-pub use turmoil::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
 use super::Sharing;
 
@@ -63,33 +62,12 @@ impl TcpListener {
         self.0.accept().await
     }
 
-    /// The next connection, if there is one.
-    pub fn poll_accept(&self, cx: &mut Context<'_>) -> Poll<io::Result<(TcpStream, SocketAddr)>> {
-        pin!(self.accept()).poll(cx)
-    }
-
     /// Where it listens.
     ///
     /// # Errors
     /// None.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
-    }
-}
-
-impl axum::serve::Listener for TcpListener {
-    type Io = TcpStream;
-    type Addr = SocketAddr;
-
-    async fn accept(&mut self) -> (TcpStream, SocketAddr) {
-        match Self::accept(self).await {
-            Ok(accepted) => accepted,
-            Err(_) => std::future::pending().await,
-        }
-    }
-
-    fn local_addr(&self) -> io::Result<SocketAddr> {
-        Self::local_addr(self)
     }
 }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use rustix::io::Errno;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
-
-pub use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::net::ToSocketAddrs;
 pub use tokio::net::{TcpListener, TcpStream};
 
 use super::Sharing;
@@ -18,10 +17,10 @@ pub type Listening = std::net::TcpListener;
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1_024;
 /// After a silence of so long the system asks the other side whether it is still there.
-pub const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
+const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
 /// It asks again each time after so long; when nothing comes to several of these questions, nine on
 /// Linux, the connection fails.
-pub const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
+const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 
 /// What holds of every connection: small writes go out at once, and a dead peer is noticed.
 fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
@@ -30,11 +29,11 @@ fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
     socket.set_tcp_nodelay(true)
 }
 
-/// Connects to `host:port`.
+/// Connects to `host:port`, or to the first of several addresses that accepts.
 ///
 /// # Errors
 /// Nobody listens there.
-pub async fn connect(address: &str) -> io::Result<TcpStream> {
+pub async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     prepare(&SockRef::from(&stream))?;
     Ok(stream)

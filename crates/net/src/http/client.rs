@@ -9,7 +9,7 @@ use hyper::{Method, Request, Response};
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
 
-use super::connector::{Connector, connector};
+use super::connector::Connector;
 
 /// The most bytes of an answer.
 pub const MAX_ANSWER_BYTES: usize = 64 << 20;
@@ -40,7 +40,7 @@ impl HttpClient {
     pub fn new(connect_timeout: Duration) -> Self {
         let client = Client::builder(TokioExecutor::new())
             .pool_idle_timeout(IDLE_TIMEOUT)
-            .build(connector(connect_timeout));
+            .build(Connector(connect_timeout));
         Self { client, authorization: None }
     }
 

@@ -52,7 +52,7 @@ pub(crate) async fn run(stage: Rc<Stage>) -> turmoil::Result {
         .route("/document", get(load).put(swap))
         .with_state(kept);
     let listener = TcpListener::from_std(listen(any(HTTP_PORT), Sharing::Alone)?)?;
-    axum::serve(listener, routes).await?;
+    net::http::serve(listener, routes, std::future::pending()).await;
     Ok(())
 }
 
