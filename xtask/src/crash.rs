@@ -1,14 +1,14 @@
-//! Shell. `cargo xtask crash`: the storage crash tests, on a release build. Flags go to the program
-//! `ringkv-crash`; without any it does what `cargo xtask test --full` does.
+//! Shell. `cargo xtask crash` runs the storage crash tests on a release build. It passes its flags
+//! to `ringkv-crash`. Without flags, it runs the same campaign as `cargo xtask test --full`.
 
 use std::process::Command;
 
 use stages::{Options, Report, packages, release};
 
-/// What is used, and the package of Debian that brings it.
+/// Required programs, each with the Debian package that provides it.
 const TOOLS: [(&str, &str); 4] =
     [("strace", "strace"), ("mkfs.ext4", "e2fsprogs"), ("mount", "mount"), ("perl", "perl-base")];
-/// What a run without flags does, and what continuous integration does.
+/// Campaign sizes: `FULL` is the default, and `SHORT` is for CI.
 const FULL: &str = "--kills 200 --power-losses 50 --damages 240 --flips 2000 --faults 240";
 const SHORT: &str = "--kills 20 --power-losses 5 --damages 24 --flips 200 --faults 24 --seed 1";
 
@@ -21,14 +21,14 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The stages of a test run, on the build that is there.
+/// Runs the crash tests as part of the test suite, using the existing build.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     tests(report, options, &[])
 }
 
 fn tests(report: &mut Report, options: Options, flags: &[String]) -> anyhow::Result<()> {
     report.call("strace and ext4", || {
-        // What then cannot run says so by itself.
+        // A test that needs a missing tool reports that itself.
         if let Err(missing) = packages::provide(&TOOLS, !options.no_install) {
             println!("{missing}");
         }

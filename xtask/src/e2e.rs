@@ -1,5 +1,6 @@
-//! Shell. `cargo xtask e2e`: the end-to-end tests on a Kubernetes, the one that KUBECONFIG names or
-//! else the test cluster of this repository, which it starts and ends where none runs.
+//! Shell. `cargo xtask e2e` runs the end-to-end tests on the Kubernetes cluster that KUBECONFIG
+//! selects, or else on the repository's test cluster. It stops the test cluster only if it started
+//! it.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,11 +11,11 @@ use cluster::Image;
 use stages::processes::output_of;
 use stages::{Build, Options, Report, cargo, release, root};
 
-/// The image as the chart names it, so that the README's commands find it.
+/// The chart's default image name, so that the commands in the README work unchanged.
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
-/// The same under another name, to which a test rolls.
+/// The same image under another tag, for testing rolling updates.
 const NEXT_IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"), "-next");
-/// The load that tests put on a cluster.
+/// The image of the load generator.
 const LOAD_IMAGE: &str = "localhost/ringkv-load:e2e";
 /// The releases from which scenarios upgrade.
 const RELEASES: [Release; 2] = [
@@ -31,15 +32,14 @@ const RELEASES: [Release; 2] = [
         needs_long: false,
     },
 ];
-/// Among the words: tests of copies take their full size, one at a time.
+/// The argument that runs the replication tests at full size, one at a time.
 const LONG: &str = "--long";
-/// Where it is set, nothing is skipped for want of a Kubernetes.
+/// If this variable is set, a missing Kubernetes cluster is an error instead of a reason to skip.
 const REQUIRED: &str = "RINGKV_REQUIRE_KUBERNETES";
-/// So many scenarios run at a time.
 const THREADS: &str = "--test-threads=3";
-/// As in the Containerfile.
+/// Must match the user in the Containerfile.
 const USER: &str = "65532:65532";
-/// The scenarios that continuous integration runs, by parts of their names.
+/// Substrings of the names of the scenarios that CI runs.
 const MAIN_SCENARIOS: [&str; 8] = [
     "the_readme_is_true",
     "three_five_two_four",
@@ -53,16 +53,16 @@ const MAIN_SCENARIOS: [&str; 8] = [
 
 /// An earlier release, built from the history of this repository.
 struct Release {
-    /// The tag of its image, and part of the names of its variables.
+    /// The image tag. Also part of the names of the release's environment variables.
     name: &'static str,
     commit: &'static str,
-    /// The test that needs it.
+    /// The test that upgrades from this release.
     scenario: &'static str,
     /// Whether only a run with [`LONG`] upgrades from it.
     needs_long: bool,
 }
 
-/// Runs the tests whose names contain one of the words, or all of them, on the release build.
+/// Runs the tests on the release build. Arguments, if any, select tests by substring.
 pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
     if !is_given() {
@@ -72,7 +72,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     scenarios(report, Options::full(), words)
 }
 
-/// The part of a test run, on the build that is there.
+/// Runs the Kubernetes tests as part of the test suite, using the existing build.
 pub(crate) fn stages(options: Options) -> anyhow::Result<()> {
     let words = if options.full { Vec::new() } else { MAIN_SCENARIOS.map(str::to_owned).into() };
     scenarios(Report::default(), options, &words)
@@ -88,7 +88,7 @@ fn scenarios(mut report: Report, options: Options, words: &[String]) -> anyhow::
     Ok(())
 }
 
-/// Whether there is a cluster, or one can be made. Says so if not, and fails if one is required.
+/// Whether a cluster exists or can be started. If not, prints why, or fails if one is required.
 pub(crate) fn can_run() -> anyhow::Result<bool> {
     if !is_given()
         && let Err(reason) = cluster::can_run()
@@ -100,7 +100,7 @@ pub(crate) fn can_run() -> anyhow::Result<bool> {
     Ok(true)
 }
 
-/// Whether somebody else has a cluster ready, with the images on it.
+/// Whether the user supplied a cluster, which must already have the images.
 fn is_given() -> bool {
     env::var_os("KUBECONFIG").is_some_and(|value| !value.is_empty())
 }
@@ -123,10 +123,10 @@ fn on_test_cluster(report: &mut Report, options: Options, words: &[String]) -> a
         tests(report, options, words, |command| use_cluster(command, &directory, words))
     });
     if ran_before {
-        println!("\nthe test cluster was there before, and goes on");
+        println!("\nthe test cluster was already running, so it stays up");
         return result;
     }
-    result.and(report.call("end of the test cluster", || cluster::run(&["down".to_owned()])))
+    result.and(report.call("stop the test cluster", || cluster::run(&["down".to_owned()])))
 }
 
 fn load(archives: &[PathBuf]) -> anyhow::Result<()> {
@@ -134,11 +134,11 @@ fn load(archives: &[PathBuf]) -> anyhow::Result<()> {
     cluster::run(&std::iter::once("load-image".to_owned()).chain(archives).collect::<Vec<_>>())
 }
 
-/// Packs the images; their archives.
+/// Builds the images and returns the paths of their archives.
 fn pack(build: Build) -> anyhow::Result<Vec<PathBuf>> {
     let directory = root().join("target/images");
     std::fs::create_dir_all(&directory)
-        .with_context(|| format!("cannot make {}", directory.display()))?;
+        .with_context(|| format!("cannot create {}", directory.display()))?;
     let images = [("ringkv", vec![IMAGE, NEXT_IMAGE]), ("ringkv-load", vec![LOAD_IMAGE])];
     let mut archives = Vec::new();
     for (program, names) in images {
@@ -168,12 +168,12 @@ impl Release {
         format!("localhost/ringkv:{}", self.name)
     }
 
-    /// Where its sources and its binary are kept.
+    /// The directory that caches the release's sources and binary.
     fn directory(&self) -> PathBuf {
         root().join("target/releases").join(self.commit)
     }
 
-    /// Unpacks its sources and packs its image; returns the image's archive.
+    /// Extracts the release's sources and builds its image. Returns the path of the image archive.
     fn pack(&self) -> anyhow::Result<PathBuf> {
         let (sources, archive) = (self.directory(), self.directory().with_extension("tar"));
         std::fs::create_dir_all(&sources)?;
@@ -189,13 +189,17 @@ impl Release {
         Ok(archive)
     }
 
-    /// Builds its binary unless an earlier run has; returns its path.
+    /// Builds the release's binary unless it is cached, and returns its path.
     fn build(&self) -> anyhow::Result<PathBuf> {
         let (sources, program) = (self.directory(), self.directory().join("ringkv.bin"));
         if program.exists() {
             return Ok(program);
         }
-        println!("building {} once; {} names a built one", self.commit, self.variable("BIN"));
+        println!(
+            "building {} once; set {} to use a prebuilt one",
+            self.commit,
+            self.variable("BIN")
+        );
         let mut build = cargo(Options::default(), "build");
         build.args(["--locked", "-p", "ringkv", "--target-dir=target"]).current_dir(&sources);
         // Without any optimization, replicas miss their deadlines under load.

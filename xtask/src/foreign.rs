@@ -1,7 +1,8 @@
-//! Shell. `cargo xtask foreign`: what others have written for Redis, against ringkv. Provides
-//! Debian's redis-server, the Tcl suite of its sources, redis-py with its tests, and applications,
-//! with Node.js and Go through micromamba, and Ruby and PHP of Debian; what cannot be had is
-//! skipped, and said so, or fails where nothing may be skipped.
+//! Shell. `cargo xtask foreign` runs third-party Redis tests and applications against ringkv.
+//!
+//! It first installs redis-server, Redis' Tcl suite, redis-py with its tests, and the applications.
+//! Node.js and Go come from micromamba, and Ruby and PHP from Debian. Anything unavailable is
+//! reported as skipped, or fails the run if skipping is not allowed.
 
 use std::fs;
 use std::path::PathBuf;
@@ -12,10 +13,10 @@ use anyhow::{Context, ensure};
 use clap::Parser;
 use stages::{Options, Report, packages, release, root};
 
-/// The random commands of a short run.
+/// Number of random commands in a short run.
 const SHORT_COMMANDS: u64 = 10_000;
 const REDIS_SERVER: (&str, &str) = ("redis-server", "redis-server");
-/// Programs, and the packages of Debian that have them.
+/// Required programs and files, each with the Debian package that provides it.
 const PROGRAMS: [(&str, &str); 11] = [
     REDIS_SERVER,
     ("tclsh", "tcl"),
@@ -29,8 +30,8 @@ const PROGRAMS: [(&str, &str); 11] = [
     ("/usr/share/doc/ruby-rack-attack/copyright", "ruby-rack-attack"),
     ("/usr/share/doc/ruby-redis/copyright", "ruby-redis"),
 ];
-/// What scripts in `foreign/` provide: their names, what it is for, and the variable that tells the
-/// tests where it is.
+/// The setup scripts in `foreign/`: the name of each, what it installs, and the environment
+/// variable that passes the installation directory to the tests.
 const PARTS: [(&str, &str, &str); 5] = [
     ("go_applications", "Go libraries for Redis", "RINGKV_GO_APPLICATIONS"),
     ("node_applications", "Node.js libraries for Redis", "RINGKV_NODE_APPLICATIONS"),
@@ -39,17 +40,17 @@ const PARTS: [(&str, &str, &str); 5] = [
     ("redis_py", "the tests of redis-py", "RINGKV_REDIS_PY"),
 ];
 
-/// What others have written for Redis, against ringkv
+/// Run third-party Redis tests and applications against ringkv
 #[derive(Debug, Default, Parser)]
 #[command(bin_name = "cargo xtask foreign", no_binary_name = true)]
 struct Choice {
-    /// How many random commands to compare with those of redis-server
+    /// Number of random commands whose replies are compared with redis-server's
     #[arg(long, value_name = "N")]
     commands: Option<u64>,
-    /// What the random commands follow from
+    /// Seed for the random commands
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
-    /// Only tests whose names contain one of these
+    /// Run only the tests whose names contain one of these strings
     words: Vec<String>,
 }
 
@@ -62,8 +63,8 @@ pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The stages of a test run, on the build that is there. A short run only compares random commands
-/// and scripts with redis-server.
+/// Runs these tests as part of the test suite, using the existing build. A short run only compares
+/// the results of random commands and scripts with redis-server's.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let short =
         Choice { commands: Some(SHORT_COMMANDS), seed: Some(1), words: vec!["random_".into()] };
@@ -72,7 +73,7 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
 
 fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Result<()> {
     let mut command = options.build().tests(options, &["--test", "foreign"]);
-    report.call("what others have written for Redis", || provide(options, &mut command))?;
+    report.call("install third-party Redis tests", || provide(options, &mut command))?;
     command.args(["--", "--nocapture", "--test-threads=1"]).args(&choice.words);
     for (name, number) in
         [("RINGKV_FOREIGN_COMMANDS", choice.commands), ("RINGKV_FOREIGN_SEED", choice.seed)]
@@ -82,10 +83,10 @@ fn tests(report: &mut Report, options: Options, choice: &Choice) -> anyhow::Resu
     if options.ci {
         command.env("RINGKV_REQUIRE_FOREIGN", "1");
     }
-    report.run("tests that others have written for Redis", &mut command)
+    report.run("third-party Redis tests", &mut command)
 }
 
-/// Provides all parts, and tells the tests where they are.
+/// Installs the third-party software and passes its locations to the tests.
 fn provide(options: Options, tests: &mut Command) -> anyhow::Result<()> {
     if !options.full {
         let provided = packages::provide(&[REDIS_SERVER], !options.no_install);
@@ -93,7 +94,7 @@ fn provide(options: Options, tests: &mut Command) -> anyhow::Result<()> {
     }
     match packages::provide(&PROGRAMS, !options.no_install) {
         Ok(()) => drop(tests.env("RINGKV_DEBIAN_APPLICATIONS", applications())),
-        Err(why) => options.skip("what others have written for Redis, or a part of it", &why)?,
+        Err(why) => options.skip("some or all third-party Redis tests", &why)?,
     }
     let parts = thread::scope(|scope| {
         let parts = PARTS.map(|(script, ..)| scope.spawn(|| part(script)));
@@ -112,7 +113,7 @@ fn applications() -> PathBuf {
     root().join("testing/e2e/foreign/applications")
 }
 
-/// Runs the script in a directory of its own, which then holds the part.
+/// Runs a setup script in its own directory, and returns that directory.
 fn part(script: &str) -> anyhow::Result<PathBuf> {
     let directory = root().join("target/foreign").join(script);
     fs::create_dir_all(&directory).with_context(|| directory.display().to_string())?;

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask fuzz`: the targets of `testing/fuzz` with libFuzzer, which is built with
-//! them. Needs a C++ compiler, and no other Rust than the tests do.
+//! Shell. `cargo xtask fuzz` builds the targets of `testing/fuzz` together with libFuzzer, and runs
+//! them. It needs a C++ compiler, but no nightly Rust.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -12,21 +12,21 @@ use stages::{Options, Report, cargo, packages, release, root};
 
 /// How many targets run at a time.
 const JOBS: usize = 2;
-/// Bounds: memory in all and at once, the time for one input (a hang is a failure), and its length,
-/// which is enough for a few documents.
+/// Limits on total memory, a single allocation, the time per input (a hang is a failure), and the
+/// input length, which is enough for a few documents.
 const BOUNDS: [&str; 4] =
     ["-rss_limit_mb=1024", "-malloc_limit_mb=256", "-timeout=20", "-max_len=8192"];
 const CORPORA: &str = "testing/fuzz/corpus";
 const PROGRAM: &str = "fuzz";
 
-/// The targets of testing/fuzz, with libFuzzer
+/// Run the targets of testing/fuzz under libFuzzer
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask fuzz", no_binary_name = true)]
 struct Choice {
     /// How long each target runs
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u32,
-    /// Only these targets
+    /// Run only these targets
     targets: Vec<String>,
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     let Choice { seconds, targets: mut chosen } = Choice::parse_from(words);
     let known = targets()?;
     if let Some(unknown) = chosen.iter().find(|name| !known.contains(*name)) {
-        bail!("no target is called {unknown}; there are {known:?}");
+        bail!("unknown target {unknown}; expected one of {known:?}");
     }
     if chosen.is_empty() {
         chosen.extend(known);
@@ -46,7 +46,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Every target has a corpus; a test of `testing/fuzz` sees to that.
+/// Lists the targets by their corpus directories. A test in `testing/fuzz` checks that they match.
 fn targets() -> anyhow::Result<BTreeSet<String>> {
     let entries = fs::read_dir(root().join(CORPORA)).context(CORPORA)?;
     entries.map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned())).collect()
@@ -59,8 +59,8 @@ fn fuzz(
     seconds: u32,
 ) -> anyhow::Result<()> {
     let mut build = cargo(options, "build");
-    // The whole workspace is named for the features that its dependencies have with it: with others
-    // they would be built again.
+    // `--workspace` keeps the dependencies' features the same as in other builds, which avoids
+    // recompiling them.
     build.args(["--workspace", "--features", "fuzz/engine", "--bin", PROGRAM]);
     build.env("RUSTC_WORKSPACE_WRAPPER", root().join("testing/fuzz/instrument.sh"));
     report.run("build of the fuzz targets", &mut build)?;
@@ -70,7 +70,7 @@ fn fuzz(
     Ok(())
 }
 
-/// Runs these targets at the same time; prints what each has said when it has ended.
+/// Runs the targets concurrently, and prints the output of each after it exits.
 fn side_by_side(names: &[String], seconds: u32) -> anyhow::Result<()> {
     let running = names.iter().map(|name| start(name, seconds));
     let running: Vec<Child> = running.collect::<anyhow::Result<_>>()?;
@@ -86,7 +86,7 @@ fn side_by_side(names: &[String], seconds: u32) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Starts a target from what is kept of it and what earlier runs on this machine have found.
+/// Starts a target, seeded with its committed corpus and the inputs found by earlier local runs.
 fn start(name: &str, seconds: u32) -> anyhow::Result<Child> {
     let directory = release::target_directory().join("fuzz");
     let (found, failed) = (directory.join("found").join(name), directory.join("failed"));

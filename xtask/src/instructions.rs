@@ -1,6 +1,6 @@
-//! Shell. `cargo xtask instructions`: counts the instructions of each hot path with callgrind, and
-//! holds them against the stored budgets. Times are noisy on a machine that others use; of
-//! instructions there are as many each time.
+//! Shell. `cargo xtask instructions` counts the instructions of each hot path with callgrind and
+//! compares them with the stored budgets. Unlike timings on a shared machine, the counts are
+//! reproducible.
 
 mod budget;
 
@@ -16,30 +16,30 @@ use stages::{Options, Report, cargo, packages, release, root};
 use budget::{judge, per_operation, total};
 
 const PROGRAM: &str = "hot-paths";
-/// Instructions per operation by the name of a case, from the root of the repository.
+/// The file that maps each case to its instructions per operation, relative to the repository root.
 const BUDGETS: &str = "testing/hot-paths/budgets.json";
-/// Which memcpy and the like the C library takes depends on the processor; these are those that
-/// every processor has.
+/// glibc picks its memcpy and similar functions by CPU features. This setting selects the baseline
+/// versions, so that the counts are the same on every CPU.
 const PLAIN_PROCESSOR: (&str, &str) =
     ("GLIBC_TUNABLES", "glibc.cpu.hwcaps=-AVX,-AVX2,-AVX_Fast_Unaligned_Load,-ERMS");
-/// Has strace make `prctl` fail. With it, rustix would find the kernel's vDSO, which valgrind has
-/// unmapped, and crash when it first reads a clock. Without it, rustix asks valgrind's /proc.
+/// strace arguments that make `prctl` fail. Otherwise rustix finds the kernel's vDSO, which
+/// valgrind has unmapped, and crashes on its first clock read. Its fallback reads valgrind's /proc.
 const WITHOUT_PRCTL: [&str; 3] =
     ["--output=/dev/null", "--trace=prctl", "--inject=prctl:error=EINVAL"];
-const REMEDY: &str = "make it as fast as before, or, where the cost is worth it, store the new \
+const REMEDY: &str = "fix the regression or, if the cost is justified, store the new \
                       numbers with `cargo xtask instructions --update` and say why in the commit";
 
-/// The instructions of each hot path, against its budget
+/// Compare the instruction count of each hot path with its budget
 #[derive(Debug, Default, Parser)]
 #[command(bin_name = "cargo xtask instructions", no_binary_name = true)]
 struct Choice {
-    /// Store what is counted as the new budgets
+    /// Store the measured counts as the new budgets
     #[arg(long)]
     update: bool,
-    /// Install no system package
+    /// Do not install system packages
     #[arg(long)]
     no_install: bool,
-    /// Only cases whose names contain one of these
+    /// Run only the cases whose names contain one of these strings
     words: Vec<String>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     count(&choice)
 }
 
-/// The stages of a test run: all cases against their budgets.
+/// Checks all cases against their budgets as part of the test suite.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     if let Err(why) = provide(!options.no_install) {
         return options.skip("instructions of the hot paths", &why);
@@ -59,16 +59,15 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     report.call("instructions of the hot paths", || count(&Choice::default()))
 }
 
-/// Fails where nothing can be counted here. Installs Debian's valgrind where that is what is
-/// missing.
+/// Installs valgrind and strace if they are missing. Fails on platforms other than x86-64 Linux.
 fn provide(may_install: bool) -> anyhow::Result<()> {
     let is_possible = cfg!(all(target_os = "linux", target_arch = "x86_64"));
-    ensure!(is_possible, "the budgets are of x86-64 Linux");
+    ensure!(is_possible, "the budgets apply only to x86-64 Linux");
     packages::provide(&[("valgrind", "valgrind"), ("strace", "strace")], may_install)
         .context("valgrind")
 }
 
-/// With the flags and the packages of the release build, so that nothing is built twice.
+/// Uses the flags and packages of the release build, so that nothing is compiled twice.
 fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let mut build = cargo(options, "build");
     build.args(release::PACKAGES).args(["-p", PROGRAM, "--bin", PROGRAM]);
@@ -83,13 +82,13 @@ fn count(choice: &Choice) -> anyhow::Result<()> {
     budgets.retain(|name, _| {
         let is_case = cases.contains_key(name);
         if !is_case {
-            failed.push(format!("{name}: has a budget, but is no case"));
+            failed.push(format!("{name}: has a budget, but no such case exists"));
         }
         is_case
     });
     let words = &choice.words;
     cases.retain(|name, _| words.is_empty() || words.iter().any(|word| name.contains(word)));
-    ensure!(!cases.is_empty(), "no case has a name with {words:?}");
+    ensure!(!cases.is_empty(), "no case matches {words:?}");
     for (name, n_operations) in cases {
         let counted = instructions(&name, n_operations)?;
         let judgement = judge(counted, budgets.get(&name).copied());
@@ -110,12 +109,12 @@ fn count(choice: &Choice) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Every case with the number of operations to count.
+/// Returns the number of operations to count for each case.
 fn cases() -> anyhow::Result<BTreeMap<String, u64>> {
     let listed = Command::new(release::program(PROGRAM)).output();
     let listed = String::from_utf8(listed.context("cannot start hot-paths")?.stdout)?;
     let parse = |line: &str| {
-        let (n_operations, name) = line.split_once('\t').context("a case without a number")?;
+        let (n_operations, name) = line.split_once('\t').context("missing operation count")?;
         Ok((name.to_owned(), n_operations.parse()?))
     };
     listed.lines().map(parse).collect()

@@ -1,4 +1,5 @@
-//! Shell. Development tasks: `cargo xtask test`, `cargo xtask ci`, and the others of [`TASKS`].
+//! Shell. Development tasks such as `cargo xtask test` and `cargo xtask ci`. [`TASKS`] lists them
+//! all.
 
 mod crash;
 mod e2e;
@@ -19,40 +20,40 @@ use std::process::ExitCode;
 
 use stages::Options;
 
-/// A task: its name, what it does, and the function that takes the words after the name.
+/// A task's name, its description, and the function that runs it with the remaining arguments.
 type Task = (&'static str, &'static str, fn(&[String]) -> anyhow::Result<()>);
 
 const TEST: &str = "unit and end-to-end tests; --quick, --ci, --full, --no-install";
-const CI: &str = "the same as test --ci: also lints, and short runs of the tests under faults";
+const CI: &str = "same as test --ci: adds lints and short runs of the fault tests";
 
-/// Documentation that names another task is untidy.
+/// All tasks. `cargo xtask tidy` rejects documentation that mentions any other.
 const TASKS: &[Task] = &[
     ("test", TEST, |flags| suite::run(Options::parse(flags)?)),
     ("ci", CI, |flags| suite::run(Options { ci: true, ..Options::parse(flags)? })),
-    ("faults", "a part of ci: crash, torture, foreign and operator-faults", |flags| {
+    ("faults", "part of ci: crash, torture, foreign and operator-faults", |flags| {
         suite::faults(Options::parse(flags)?)
     }),
-    ("kubernetes", "a part of ci: the scenarios on Kubernetes", |flags| {
+    ("kubernetes", "part of ci: the scenarios on Kubernetes", |flags| {
         e2e::stages(Options::parse(flags)?)
     }),
     ("generate", "regenerate the CRD and the pages in docs/reference", generate::run),
     ("release", "build the release files, or check them; --help", release::run),
-    ("tidy", "rules of this repository that no compiler checks", |_| tidy::run()),
-    ("simulate", "the real programs in a simulated world, for many seeds", simulation::run),
-    ("model", "the exhaustive search of the protocol; --large for a campaign, names", model::run),
-    ("e2e", "the end-to-end tests on Kubernetes; words of their names, --long", e2e::run),
-    ("foreign", "what others wrote for Redis, against ringkv; --help", foreign::run),
-    ("fuzz", "the targets of testing/fuzz, those that are named or all; --help", fuzz::run),
-    ("peers", "ringkv beside programs that do the like; --help", compare::alternatives::run),
-    ("figures", "the report's figures, from a fresh run; --help", compare::figures::run),
-    ("cost", "memory of servers and connections, and times of starts; --help", compare::cost::run),
-    ("busy-move", "one server becomes two under load; --help", compare::busy_move::run),
-    ("instructions", "of each hot path, against its budget; --help", instructions::run),
-    ("planted", "which tier of tests catches which known bug, and how soon", planted::run),
-    ("crash", "the storage crash tests, as --kills 1000 --power-losses 100 --seed 7", crash::run),
-    ("operator-faults", "the operator while requests fail; --help", operator_faults::run),
-    ("cluster", "a real Kubernetes of several nodes here: up, down and more", cluster::run),
-    ("torture", "real clusters under faults and changes of size; --help", torture::run),
+    ("tidy", "check the repository rules that the compiler cannot", |_| tidy::run()),
+    ("simulate", "run the deterministic simulation with many seeds", simulation::run),
+    ("model", "model-check the protocol; takes scenario names and --large", model::run),
+    ("e2e", "run end-to-end tests on Kubernetes; takes name filters and --long", e2e::run),
+    ("foreign", "run third-party Redis tests against ringkv; --help", foreign::run),
+    ("fuzz", "run the named fuzz targets, or all of them; --help", fuzz::run),
+    ("peers", "benchmark ringkv against similar systems; --help", compare::alternatives::run),
+    ("figures", "measure and redraw the report's figures; --help", compare::figures::run),
+    ("cost", "measure memory use and startup times; --help", compare::cost::run),
+    ("busy-move", "scale from one shard to two under load; --help", compare::busy_move::run),
+    ("instructions", "check the hot paths' instruction budgets; --help", instructions::run),
+    ("planted", "check that the tests catch each planted bug, and how fast", planted::run),
+    ("crash", "run storage crash tests, e.g. --kills 1000 --power-losses 100 --seed 7", crash::run),
+    ("operator-faults", "test the operator under API faults; --help", operator_faults::run),
+    ("cluster", "manage a local multi-node Kubernetes cluster: up, down and more", cluster::run),
+    ("torture", "test real clusters under faults and scaling; --help", torture::run),
 ];
 
 fn main() -> ExitCode {
@@ -72,5 +73,5 @@ fn run(words: &[String]) -> anyhow::Result<()> {
         return run(words);
     }
     let tasks = TASKS.iter().map(|(name, what, _)| format!("\n  cargo xtask {name:<15} {what}"));
-    anyhow::bail!("which task?{}", tasks.collect::<String>())
+    anyhow::bail!("expected one of these tasks:{}", tasks.collect::<String>())
 }

@@ -1,4 +1,4 @@
-//! Shell. The exhaustive search of the protocol's small worlds (`testing/model`).
+//! Shell. `cargo xtask model` builds and runs the protocol's model checker, `testing/model`.
 
 use std::process::Command;
 
@@ -7,17 +7,17 @@ use stages::{Options, Report, release, root};
 
 use crate::planted;
 
-/// The stages of a test run: every scenario.
+/// Checks every scenario as part of the test suite.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run("model: build", &mut planted::model(options))?;
     report.run("model: every scenario", &mut Command::new(release::program("model")))
 }
 
-/// `cargo xtask model`: flags and names of scenarios go to the program.
+/// Runs the model checker with the given flags and scenario names.
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     let built = planted::model(Options::default()).current_dir(root()).status()?;
     ensure!(built.success(), "the model does not build");
     let searched = Command::new(release::program("model")).args(flags).status()?;
-    ensure!(searched.success(), "the search has found something, or was not finished");
+    ensure!(searched.success(), "the model checker found a violation or did not finish");
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask operator-faults`: the operator against everything that can go wrong between
-//! it and the API server, on a control plane that it starts and ends.
+//! Shell. `cargo xtask operator-faults` starts a temporary control plane and tests the operator
+//! while injecting faults between it and the API server.
 
 use std::env;
 use std::process::Command;
@@ -11,7 +11,7 @@ use stages::{Options, Report, release, root};
 const FAULTS: &str = "operator under faults";
 /// The variable that names the program under test.
 const PROGRAM: &str = "RINGKV_BIN";
-/// What continuous integration runs.
+/// The cases that CI runs.
 const SHORT_RUN: [&str; 9] = [
     "create/crash-before.5",
     "create/conflict.20",
@@ -24,9 +24,9 @@ const SHORT_RUN: [&str; 9] = [
     "--restarts=5",
 ];
 
-/// Runs the cases, workflows or the sweep that the words name; the words are those of the test.
-/// Without any, the share of a full run. If `RINGKV_BIN` has the absolute path of a `ringkv`, that
-/// is tested, and no release is built.
+/// Passes the arguments to the test program, where they select cases, workflows or the sweep.
+/// Without arguments, runs the same selection as the full test suite. If `RINGKV_BIN` holds the
+/// absolute path of a `ringkv` binary, tests that binary instead of building a release.
 pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     cluster::can_run_without_nodes()?;
     let mut report = Report::default();
@@ -43,7 +43,8 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The stages of a test run, on the build that is there; says so where they cannot run.
+/// Runs these tests as part of the test suite, using the existing build. If no control plane can
+/// start, fails in CI and reports a skip elsewhere.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     match cluster::can_run_without_nodes() {
         Ok(()) => on_control_plane(report, options, &share(options)),
@@ -55,7 +56,8 @@ pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()
     }
 }
 
-/// In a full run a sample of the faults, the restarts and the sweep; else a few cases and restarts.
+/// Returns the name and arguments of each stage. A full run has a sample of the faults, the
+/// restarts and the sweep. A short run has a few cases and restarts.
 fn share(options: Options) -> Vec<(&'static str, Vec<String>)> {
     if !options.full {
         return vec![(FAULTS, SHORT_RUN.map(str::to_owned).into())];
@@ -63,7 +65,7 @@ fn share(options: Options) -> Vec<(&'static str, Vec<String>)> {
     vec![
         (FAULTS, Vec::new()),
         (
-            "operator restarts, and every field out and back",
+            "operator restarts, and every field changed and reverted",
             ["--restarts=30", "--sweep"].map(str::to_owned).into(),
         ),
     ]

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask planted`: plants one known bug after the other, and runs the tests that have
-//! to catch it.
+//! Shell. `cargo xtask planted` tests the tests: it enables one planted bug at a time and runs the
+//! tests that must catch it.
 
 mod cell;
 mod tiers;
@@ -15,14 +15,14 @@ use stages::{Build, Options, Report, cargo, release};
 
 use cell::Outcome;
 
-/// The feature, as cargo is asked for it.
+/// The cargo arguments that compile in the planted bugs.
 const FEATURE: [&str; 2] = ["--features", "planted/planted"];
 
-/// Known bugs, planted one after the other, and the tests that have to catch them
+/// Enable one planted bug at a time and check that the tests catch it
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask planted", no_binary_name = true)]
 struct Choice {
-    /// Only this one; may be repeated
+    /// Check only this bug; may be repeated
     #[arg(long = "bug", value_name = "NAME", value_parser = names())]
     bugs: Vec<String>,
 }
@@ -31,12 +31,12 @@ fn names() -> PossibleValuesParser {
     Bug::ALL.iter().map(|bug| bug.name()).into()
 }
 
-/// The stage of a test run: every bug.
+/// Checks every planted bug as part of the test suite.
 pub(crate) fn stages(report: &mut Report) -> anyhow::Result<()> {
     report.call("every planted bug is caught", || run(&[]))
 }
 
-/// Fails where a bug is not caught by a tier that has to.
+/// Runs the task. Fails if a tier misses a bug that it must catch.
 pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     let Choice { bugs } = Choice::parse_from(words);
     let (mut built, mut missed) = (BTreeMap::new(), Vec::new());
@@ -57,7 +57,7 @@ pub(crate) fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Builds the search of the model, with the bugs to choose from.
+/// Returns the command that builds the model checker with the planted bugs compiled in.
 pub(crate) fn model(options: Options) -> Command {
     let mut command = cargo(options, "build");
     command.args(release::PACKAGES).args(["-p", "model", "--bin", "model"]).args(FEATURE);
@@ -65,7 +65,7 @@ pub(crate) fn model(options: Options) -> Command {
     command
 }
 
-/// Fails where a program that was built for people asks for a planted bug.
+/// Fails if the `ringkv` binary of this build contains the planted bugs.
 pub(crate) fn require_absence(build: Build) -> anyhow::Result<()> {
     let program = build.program("ringkv");
     let bytes =

@@ -16,7 +16,7 @@ use stages::{Report, root};
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The image that the charts use by default.
 const IMAGE: &str = concat!("ghcr.io/ringkv/ringkv:", env!("CARGO_PKG_VERSION"));
-/// As in the Containerfile.
+/// Must match the user in the Containerfile.
 const USER: &str = "65532:65532";
 const CHARTS: [&str; 2] = ["ringkv", "kvcluster"];
 const CRD: &str = "kvclusters.ringkv.dev.yaml";
@@ -26,13 +26,13 @@ const CHECKSUMS: &str = "SHA256SUMS";
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask release", no_binary_name = true)]
 struct Arguments {
-    /// Where the files are [default: target/release-files]
+    /// Directory of the release files [default: target/release-files]
     #[arg(long, value_name = "DIRECTORY")]
     dir: Option<PathBuf>,
-    /// Pack this ringkv instead of building the profile dist
+    /// Package this ringkv binary instead of building one with the dist profile
     #[arg(long, value_name = "FILE", conflicts_with = "check")]
     program: Option<PathBuf>,
-    /// Build nothing, but run a cluster from each kind of installation, outside the checkout
+    /// Instead of building, run a cluster from each kind of installation, outside the checkout
     #[arg(long, value_name = "KINDS", num_args = 0.., value_delimiter = ',')]
     #[arg(default_missing_values = ["binary", "charts", "cargo-install"])]
     check: Vec<check::Installation>,
@@ -97,7 +97,7 @@ fn image_archive() -> String {
     format!("ringkv-{VERSION}-image-{ARCH}.tar")
 }
 
-/// The name that `helm package` gives it.
+/// The file name that `helm package` gives the chart.
 fn chart_archive(chart: &str) -> String {
     format!("{chart}-{VERSION}.tgz")
 }
@@ -106,7 +106,7 @@ fn test_cluster() -> PathBuf {
     root().join("target/cluster")
 }
 
-/// Helm or kubectl: that of the test cluster if there is one, or else the one in the path.
+/// A command for the test cluster's Helm or kubectl if it is installed, or else the one in PATH.
 fn tool(name: &str) -> Command {
     let own = test_cluster().join("bin").join(name);
     if own.exists() { Command::new(own) } else { Command::new(name) }

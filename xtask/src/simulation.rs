@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask simulate`: many seeds of `testing/simulation`, each in a process of its own,
-//! so that one that ends its process, or never ends, is a finding like any other.
+//! Shell. `cargo xtask simulate` runs `testing/simulation` with many seeds. Each seed gets its own
+//! process, so that a crash or a hang is reported like any other violation.
 
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -13,40 +13,40 @@ use clap::Parser;
 use serde::Deserialize;
 use stages::{Options, Report, cargo, root};
 
-/// How many seeds run at a time.
+/// Number of seeds that run in parallel.
 const JOBS: u64 = 2;
-/// How much processor time one seed may take. It runs at a low priority beside other tests, so the
-/// limit on elapsed time is much longer, and only ends a deadlock.
+/// CPU time limit per seed, in seconds. Seeds run at low priority alongside other tests, so the
+/// wall-clock limit is much longer and only catches deadlocks.
 const SEED_PROCESSOR_LIMIT: &str = "--cpu=120";
 const SEED_SECONDS: &str = "1800";
-/// So many failures end a campaign.
+/// A campaign stops after this many failures.
 const MAX_FAILURES: usize = 5;
-/// What continuous integration runs.
+/// The campaign that CI runs.
 const SHORT: Campaign = Campaign { from: 1, seeds: 40, twice: 5 };
 
-/// Seeds of the simulation; without flags those of `cargo xtask test --full`
+/// Run the simulation with many seeds; the defaults are those of `cargo xtask test --full`
 #[derive(Clone, Copy, Debug, Parser)]
 #[command(bin_name = "cargo xtask simulate", no_binary_name = true)]
 struct Campaign {
     /// The first seed
     #[arg(long, value_name = "SEED", default_value_t = 1)]
     from: u64,
-    /// How many
+    /// Number of seeds
     #[arg(long, value_name = "N", default_value_t = 300)]
     seeds: u64,
-    /// So many of the first run twice, and must do the same
+    /// Run the first N seeds twice to check that they are deterministic
     #[arg(long, value_name = "N", default_value_t = 20)]
     twice: u64,
 }
 
-/// The task.
+/// Builds the simulation and runs the campaign that the flags describe.
 pub(crate) fn run(flags: &[String]) -> anyhow::Result<()> {
     let campaign = Campaign::parse_from(flags);
     build(Options::default())?;
     play(campaign)
 }
 
-/// The stage of `cargo xtask test`.
+/// Runs the simulation as part of the test suite.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("build of the simulation", || build(options))?;
     let campaign = if options.full { Campaign::parse_from([""; 0]) } else { SHORT };
@@ -57,7 +57,8 @@ fn sim() -> PathBuf {
     root().join("testing/simulation")
 }
 
-/// Builds it, and runs the tests of its own. In its directory, where its compiler flags are.
+/// Builds the simulation and runs its unit tests. Cargo runs in the simulation's directory to pick
+/// up its compiler flags.
 fn build(options: Options) -> anyhow::Result<()> {
     for subcommand in ["build", "test"] {
         let mut command = cargo(options, subcommand);
@@ -103,7 +104,7 @@ fn work(campaign: Campaign, program: &Path, next: &AtomicU64, sums: &Mutex<Sums>
     }
 }
 
-/// What a run of one seed prints.
+/// The JSON report that the simulation prints for one seed.
 #[derive(Debug, Default, Deserialize)]
 struct Outcome {
     operations: u64,
@@ -134,7 +135,7 @@ fn one(program: &Path, seed: u64) -> Result<Outcome, String> {
 #[derive(Default)]
 struct Sums {
     seeds: u64,
-    /// Of the numbers of all seeds.
+    /// The counters summed over all seeds.
     all: Outcome,
     twice: u64,
     failures: Vec<String>,
@@ -157,7 +158,7 @@ impl Sums {
         }
         match again {
             Some(Ok(again)) if again.trace == outcome.trace => self.twice += 1,
-            Some(Ok(_)) => self.fail(seed, "the same seed did something else the second time"),
+            Some(Ok(_)) => self.fail(seed, "two runs of the seed produced different traces"),
             Some(Err(error)) => self.fail(seed, &error),
             None => {}
         }
@@ -179,8 +180,8 @@ impl Sums {
         let Outcome { operations, errors, scales, faults, simulated_ms, .. } = self.all;
         let hours = Duration::from_millis(simulated_ms).as_secs_f64() / 3_600.0;
         format!(
-            "{} seeds, {operations} operations ({errors} refused or unclear), {scales} scale \
-             changes, {faults} faults, {hours:.1} simulated hours, {} seeds run twice alike, {} \
+            "{} seeds, {operations} operations ({errors} refused or uncertain), {scales} scale \
+             changes, {faults} faults, {hours:.1} simulated hours, {} seeds reproduced, {} \
              violations",
             self.seeds,
             self.twice,

@@ -1,4 +1,5 @@
-//! Shell. The stages of `cargo xtask test`, in order. docs/testing.md says what each flag adds.
+//! Shell. The stages of `cargo xtask test`, in order. docs/testing.md describes what each flag
+//! adds.
 
 use std::env;
 use std::process::Command;
@@ -11,17 +12,17 @@ use crate::{
 
 const REDIS_TOOLS: [(&str, &str); 2] =
     [("redis-cli", "redis-tools"), ("redis-benchmark", "redis-tools")];
-/// The end-to-end tests that take as long as all others together, by parts of their names.
+/// Name filters for the end-to-end load tests, which take as long as all the others together.
 const UNDER_LOAD: [&str; 4] = [
     "redis_clients_against",
     "gets_hash_tags_under_load",
     "rescaling_under_load",
     "kills_without_rest",
 ];
-/// The priority of what only computes, while others have to answer in time.
+/// The niceness of CPU-bound stages, so that they do not starve tests that have deadlines.
 const COMPUTING_NICE: i32 = 15;
 
-/// Runs the stages that the options ask for. Stops at the first failure.
+/// Runs the stages that the options select. Stops at the first failure.
 pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     let goes_on = options.ci || options.full;
@@ -48,10 +49,10 @@ pub(crate) fn run(options: Options) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The tests against real processes, of the build that the unit tests have made.
+/// Runs the tests against real processes, reusing the build of the unit tests.
 fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.call("redis-cli and redis-benchmark", || {
-        // The tests that need them say so where they are skipped.
+        // The tests that need these tools report their own skips.
         if let Err(missing) = packages::provide(&REDIS_TOOLS, !options.no_install) {
             println!("skipped: the tests that use them: {missing}");
         }
@@ -61,7 +62,7 @@ fn end_to_end(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run("end-to-end tests", end_to_end_tests(Build::Test, options).args(skipped))
 }
 
-/// The test program is that of the unit tests, whichever build it runs.
+/// The test executable always comes from the test build. `build` selects the `ringkv` under test.
 fn end_to_end_tests(build: Build, options: Options) -> Command {
     let mut tests = Build::Test.tests(options, &["--test", "main", "--", "--test-threads=2"]);
     tests.env("RINGKV_BIN", build.program("ringkv"));
@@ -69,7 +70,7 @@ fn end_to_end_tests(build: Build, options: Options) -> Command {
     tests
 }
 
-/// What waits runs beside what computes.
+/// Runs the stages of `--ci` and `--full`. Those that mostly wait run alongside the CPU-bound ones.
 fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> {
     if options.full {
         release::build(report, options)?;
@@ -77,7 +78,7 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
         let quick = ["--profile", "quick", "--no-default-features", "--features", "kubernetes"];
         report.run("quick build", cargo(options, "build").args(quick))?;
     }
-    report.call("no planted bug in it", || planted::require_absence(options.build()))?;
+    report.call("no planted bugs in the build", || planted::require_absence(options.build()))?;
     let mut under_load = end_to_end_tests(options.build(), options);
     report.run("end-to-end tests under load", under_load.args(UNDER_LOAD))?;
     // Built now, because cargo lets only one command use a target directory at a time.
@@ -85,7 +86,7 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
     report.run("build of the other suites", &mut options.build().tests(options, &suites))?;
     let mut waiting: Vec<Beside> = Vec::new();
     if e2e::can_run()? {
-        // What they start has to answer in time; without root the others just have the same right.
+        // The cluster has deadlines to meet. Without root, `nice` leaves the priority unchanged.
         let mut nice = Command::new("nice");
         nice.args(["-n", "-10"]).arg(env::current_exe()?);
         waiting.push(
@@ -94,7 +95,7 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
     }
     let mut faults = part(Command::new(env::current_exe()?), "faults", options);
     waiting.push(report.start_beside("tests under faults", &mut faults)?);
-    // Refused where somebody has made it lower already.
+    // This fails harmlessly if the priority is already lower.
     let _ = rustix::process::setpriority_process(None, COMPUTING_NICE);
     simulation::stages(report, options)?;
     if options.full {
@@ -103,11 +104,12 @@ fn everything_else(report: &mut Report, options: Options) -> anyhow::Result<()> 
         instructions::stages(report, options)?;
     }
     waiting.into_iter().try_for_each(|stage| report.wait_for(stage))?;
-    // Hundreds of cases beside the test cluster starve their API server, and operators lose leases.
+    // Run last: alongside the test cluster, hundreds of cases starve the API server of CPU, and
+    // operators lose their leases.
     if options.full { operator_faults::stages(report, options) } else { Ok(()) }
 }
 
-/// Has a command of this program run a task with the same options.
+/// Adds the task name and the current options to a command that runs xtask.
 fn part(mut command: Command, task: &str, options: Options) -> Command {
     let flags =
         [("--ci", options.ci), ("--full", options.full), ("--no-install", options.no_install)];
@@ -115,7 +117,7 @@ fn part(mut command: Command, task: &str, options: Options) -> Command {
     command
 }
 
-/// The tests under faults, on the build that is there.
+/// Runs the fault tests, using the existing build.
 pub(crate) fn faults(options: Options) -> anyhow::Result<()> {
     let mut report = Report::default();
     crash::stages(&mut report, options)?;

@@ -1,5 +1,5 @@
-//! Shell. Rules of this repository that no compiler checks, run as a task and as a test.
-//! This file reads the files; the rules themselves are pure, in the modules below.
+//! Shell. Checks the repository rules that the compiler cannot, both as a task and as a test. This
+//! module reads the files, and its pure submodules implement the rules.
 
 mod circles;
 mod docs;
@@ -15,9 +15,9 @@ use std::path::Path;
 
 use anyhow::{Context, ensure};
 
-/// Directories that hold nothing of ours.
+/// Directories with generated or third-party files.
 const SKIPPED: [&str; 6] = ["target", ".git", "corpus", "artifacts", "coverage", "node_modules"];
-/// Files that are text and ours.
+/// Extensions of the text files that are checked.
 const EXTENSIONS: [&str; 11] =
     ["rs", "toml", "md", "yml", "yaml", "json", "sh", "snap", "svg", "tpl", "txt"];
 
@@ -25,7 +25,7 @@ const EXTENSIONS: [&str; 11] =
 const PURE_CRATES: [&str; 4] =
     ["crates/ring/", "crates/resp/", "crates/handoff/", "crates/renaming/"];
 
-/// One file, with its path from the root of the repository.
+/// A file of the repository. Its path is relative to the repository root.
 #[derive(Clone, Debug)]
 pub(crate) struct File {
     pub(crate) path: String,
@@ -33,12 +33,12 @@ pub(crate) struct File {
     pub(crate) text: String,
 }
 
-/// Breaches of rules, in a line each.
+/// Rule violations, one message each.
 #[derive(Default)]
 pub(crate) struct Findings(Vec<String>);
 
 impl Findings {
-    /// Lines are counted from 1; 0 is the file as a whole.
+    /// Records a violation. Lines are numbered from 1, and 0 refers to the whole file.
     fn add(&mut self, file: &File, line: usize, message: impl fmt::Display) {
         self.0.push(format!("{}:{line}: {message}", file.path));
     }
@@ -49,12 +49,12 @@ pub(crate) fn run() -> anyhow::Result<()> {
     let files = read_all(&stages::root())?;
     let findings = check(&files);
     findings.iter().for_each(|finding| println!("{finding}"));
-    ensure!(findings.is_empty(), "{} untidy places", findings.len());
+    ensure!(findings.is_empty(), "{} tidy violations", findings.len());
     println!("{} files are tidy", files.len());
     Ok(())
 }
 
-/// All rules over all files.
+/// Applies all rules and returns the violations.
 fn check(files: &[File]) -> Vec<String> {
     let mut findings = Findings::default();
     for file in files {

@@ -1,11 +1,11 @@
-//! Shell. `cargo xtask torture`: real clusters under faults and changes of size, for as long as one
-//! likes; without arguments each kind of fault for a moment.
+//! Shell. `cargo xtask torture` tests real clusters under faults and scaling, for any length of
+//! time. Without arguments, it runs one short round for each kind of fault.
 
 use std::process::Command;
 
 use stages::{Build, Options, Report, release};
 
-/// The arguments of each cell.
+/// The arguments for each cell of the test matrix.
 const CELLS: [&str; 11] = [
     "--nemesis none --no-scale",
     "--nemesis kill --no-scale",
@@ -19,13 +19,13 @@ const CELLS: [&str; 11] = [
     "--nemesis kill,pause,partition --copies 3 --in-memory --failovers 20",
     "--nemesis stop --copies 3 --in-memory --failovers 10",
 ];
-/// The places of the cells that continuous integration runs. Those with three replicas need the
-/// release build: an unoptimized harness cannot relay the traffic of eighteen processes in time.
+/// The indexes of the cells that CI runs. Cells with three replicas need the release build: an
+/// unoptimized harness cannot relay the traffic of eighteen processes in time.
 const SHORT_CELLS: [usize; 2] = [5, 7];
-/// How long a round of such a cell goes on at the least.
+/// The minimum duration of a cell's round.
 const CELL_SECONDS: &str = "8";
 
-/// A campaign with these arguments of `ringkv-torture`.
+/// Runs `ringkv-torture` with these arguments, or the whole matrix if there are none.
 pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     let mut report = Report::default();
     release::build(&mut report, Options::full())?;
@@ -38,7 +38,7 @@ pub(crate) fn run(arguments: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The stages of a test run, on the build that is there.
+/// Runs the test matrix as part of the test suite, using the existing build.
 pub(crate) fn stages(report: &mut Report, options: Options) -> anyhow::Result<()> {
     let is_chosen = |(index, _): &(usize, _)| options.full || SHORT_CELLS.contains(index);
     for (index, cell) in CELLS.iter().enumerate().filter(is_chosen) {

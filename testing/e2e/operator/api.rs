@@ -1,4 +1,5 @@
-//! Shell. The API server as this test uses it for itself: objects as JSON, by their paths.
+//! Shell. The test's own Kubernetes client, which addresses objects by path and handles them as
+//! JSON.
 
 use anyhow::Context;
 use e2e::form::Objects;
@@ -6,7 +7,7 @@ use http::{Request, header};
 use kube::{Client, Error};
 use serde_json::{Value, json};
 
-/// Where the kinds of objects are that a cluster consists of: name in the API, and group.
+/// The resource types that make up a cluster: the plural name and the API group's path.
 const KINDS: [(&str, &str); 12] = [
     ("deployments", "apis/apps/v1"),
     ("kvclusters", "apis/ringkv.dev/v1alpha1"),
@@ -22,40 +23,40 @@ const KINDS: [(&str, &str); 12] = [
     ("statefulsets", "apis/apps/v1"),
 ];
 
-/// Begins the names of the other clusters of an operator, and of their objects.
+/// The name prefix of bystander clusters and their objects.
 pub(crate) const BYSTANDER: &str = "bystander-";
 
-/// Asks the API server.
+/// A direct connection to the API server, which bypasses the fault proxy.
 #[derive(Clone)]
 pub(crate) struct Api(pub(crate) Client);
 
 impl Api {
-    /// An object, or `None`.
+    /// Gets an object, or `None` if it does not exist.
     pub(crate) async fn find(&self, path: &str) -> anyhow::Result<Option<Value>> {
         self.send("GET", path, &Value::Null, &[404]).await
     }
 
-    /// An object that has to be there.
+    /// Gets an object that must exist.
     pub(crate) async fn get(&self, path: &str) -> anyhow::Result<Value> {
-        self.find(path).await?.with_context(|| format!("{path} is not there"))
+        self.find(path).await?.with_context(|| format!("{path} does not exist"))
     }
 
-    /// Makes an object; one that is there is as good.
+    /// Creates an object, unless it already exists.
     pub(crate) async fn create(&self, path: &str, object: &Value) -> anyhow::Result<()> {
         self.send("POST", path, object, &[409]).await.map(drop)
     }
 
-    /// Changes an object by a merge patch; false where it is not there.
+    /// Applies a merge patch. Returns `false` if the object does not exist.
     pub(crate) async fn merge(&self, path: &str, patch: &Value) -> anyhow::Result<bool> {
         Ok(self.send("PATCH", path, patch, &[404]).await?.is_some())
     }
 
-    /// Deletes an object; one that is not there is as good, and so is another one of its name.
+    /// Deletes an object. Succeeds too if the object is already gone or a precondition fails.
     pub(crate) async fn delete(&self, path: &str, options: &Value) -> anyhow::Result<()> {
         self.send("DELETE", path, options, &[404, 409]).await.map(drop)
     }
 
-    /// Whether a pod may be evicted now. It is not.
+    /// Checks with a dry run whether a pod could be evicted now.
     pub(crate) async fn may_evict(&self, namespace: &str, pod: &str) -> anyhow::Result<bool> {
         let path = format!("{}/eviction?dryRun=All", within(namespace, "pods", pod));
         let eviction = json!({
@@ -64,7 +65,7 @@ impl Api {
         Ok(self.send("POST", &path, &eviction, &[429]).await?.is_some())
     }
 
-    /// Everything in a namespace of the kinds that a cluster consists of, except the bystanders.
+    /// Lists the objects of all cluster resource types in a namespace, except those of bystanders.
     pub(crate) async fn objects(&self, namespace: &str) -> anyhow::Result<Objects> {
         let mut objects = Objects::new();
         for (kind, _) in KINDS {
@@ -76,7 +77,7 @@ impl Api {
         Ok(objects)
     }
 
-    /// The answer; `None` where it is one of these refusals.
+    /// Sends a request and returns the response, or `None` if its status is a tolerated error code.
     async fn send(
         &self,
         method: &str,
@@ -96,7 +97,7 @@ impl Api {
     }
 }
 
-/// The path of an object, or of all of a kind where the name is empty.
+/// The path of a namespaced object, or of the collection if `name` is empty.
 pub(crate) fn within(namespace: &str, kind: &str, name: &str) -> String {
     let group = KINDS.iter().find(|(known, _)| *known == kind).map_or("api/v1", |(_, group)| group);
     let path = format!("/{group}/namespaces/{namespace}/{kind}");

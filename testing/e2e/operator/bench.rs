@@ -1,5 +1,5 @@
-//! Shell. One cluster of the test in a namespace of its own: with an operator, and a proxy between
-//! that and the API server.
+//! Shell. A test bench: one cluster in its own namespace, with its own operator and a fault proxy
+//! between that operator and the API server.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,71 +21,71 @@ use crate::process::Operator;
 use crate::proxy::Proxy;
 use crate::workflow::{Case, Change, REPLACE_AFTER, Stand};
 
-/// The name of every cluster.
+/// The name of the cluster under test, in every namespace.
 pub(crate) const CLUSTER: &str = "demo";
-/// How long a change may take, with what goes wrong in it.
+/// Time allowed for a change to settle, including the recovery from its fault.
 const SETTLED_WITHIN: Duration = Duration::from_secs(90);
-/// How long anything else may take to come about.
+/// Time allowed for any other condition to become true.
 pub(crate) const COMES_WITHIN: Duration = Duration::from_secs(60);
-/// Looks at a cluster that has to be quiet.
+/// Number of reconciles triggered while checking that the operator is quiet.
 const POKES: u32 = 20;
-/// Pause between them: more than the operator takes together.
+/// Interval between those triggers. It is longer than the operator's debounce delay.
 const POKE_EVERY: Duration = Duration::from_millis(60);
-/// How long it has to be quiet at least: more than the coordinator's pause between two looks.
+/// Minimum time without writes. It is longer than the coordinator's poll interval.
 const QUIET_FOR: Duration = Duration::from_millis(2_300);
-/// It may write its last while it is first looked at.
+/// The check is retried, because the operator may still be making its last writes.
 const QUIET_TRIES: u32 = 4;
-/// Requests that change something, and looks at a cluster: so many times those of a run without
-/// faults, and so many more.
+/// Limits on the write requests and reconciles of a case, as `(factor, offset)` applied to the
+/// counts of a run without faults.
 const CHANGES_BOUND: (u32, u32) = (3, 40);
 const LOOKS_BOUND: (u32, u32) = (3, 100);
-/// As much of a log as a failure shows.
+/// Number of log lines printed after a failure.
 const LOG_LINES: usize = 25;
-/// Where the operator tells its metrics.
+/// The port of the operator's health and metrics endpoints.
 const METRICS_PORT: u16 = 8080;
-/// Other clusters of the operator in workflows with three replicas.
+/// Number of bystander clusters in workflows with three replicas.
 const BYSTANDERS: usize = 2;
 
 /// Which clusters an operator manages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     Namespace,
-    /// Also those of other benches, so there must be none.
+    /// Includes the clusters of other benches, so no other bench may be running.
     All,
 }
 
-/// What a change came to.
+/// What was observed during one run of a workflow.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Seen {
-    /// What there is at the end.
+    /// The normalized objects at the end of the run.
     pub(crate) form: Form,
-    /// What was counted, and what the fault has met.
+    /// The counts of requests and events, and what the fault hit.
     pub(crate) injector: Injector,
-    /// How often the operator looked at the cluster.
+    /// Number of reconciles.
     pub(crate) looks: u32,
 }
 
-/// A namespace with a cluster, or without one yet.
+/// A namespace with its operator, its fault proxy and, once created, the cluster under test.
 pub(crate) struct Bench {
     kubelet: Arc<Kubelet>,
     pub(crate) api: Api,
     pub(crate) namespace: String,
     pub(crate) operator: Arc<Operator>,
     pub(crate) proxy: Proxy,
-    /// Where the operator tells its health and metrics.
+    /// The address of the operator's health and metrics endpoints.
     pub(crate) metrics: String,
     pub(crate) stand: Stand,
-    /// How many other clusters there are.
+    /// Number of bystander clusters.
     pub(crate) bystanders: usize,
-    /// How often specifications of theirs were changed.
+    /// Number of times that the bystanders' specs have been changed.
     pub(crate) bystander_changes: u32,
     data: Data,
-    /// What was asked for last of each volume, in MiB.
+    /// The most recently requested volume size, in MiB.
     mebibytes: u32,
 }
 
 impl Bench {
-    /// Makes a namespace and starts an operator for it.
+    /// Creates a namespace and starts an operator for it.
     pub(crate) async fn new(
         kubelet: &Arc<Kubelet>,
         namespace: &str,
@@ -94,7 +94,7 @@ impl Bench {
         let api = kubelet.api.clone();
         let object = json!({ "metadata": { "name": namespace } });
         api.create("/api/v1/namespaces", &object).await?;
-        // The password of a user who has one.
+        // A user-supplied password Secret.
         let secret = json!({ "metadata": { "name": "ours" }, "stringData": { "password": "a" } });
         api.create(&within(namespace, "secrets", ""), &secret).await?;
         let listener = TcpListener::bind("127.0.0.1:0").await.context("listen")?;
@@ -117,12 +117,13 @@ impl Bench {
             bystanders: 0,
             bystander_changes: 0,
             data: Data::default(),
-            // Odd, so that the API server writes it as it is given.
+            // An odd number, so that the API server does not normalize the quantity to Gi.
             mebibytes: 1025,
         })
     }
 
-    /// Brings the cluster to where the case begins, without a fault, and makes the change.
+    /// Brings the cluster to the case's initial state without faults, makes the change with the
+    /// fault armed, and checks the result against `expected`, the run without faults.
     pub(crate) async fn run(
         &mut self,
         case: Case,
@@ -141,8 +142,8 @@ impl Bench {
         self.change(workflow.change, workflow.to).await?;
         let form = self.settle(workflow.to, expected.map(|seen| &seen.form)).await?;
         self.stand = workflow.to;
-        // One that was killed is started again, and counts from 0.
-        let looks_now = wait::until("the operator answers", COMES_WITHIN, || self.looks()).await?;
+        // The counter restarts from 0 if the operator was killed.
+        let looks_now = wait::until("the operator responds", COMES_WITHIN, || self.looks()).await?;
         let looks = looks_now.saturating_sub(looks);
         let seen = Seen { form, injector: self.proxy.seen(), looks };
         self.change_bystanders(0..self.bystanders).await?;
@@ -154,14 +155,14 @@ impl Bench {
             let bound = |number: u32, (times, more): (u32, u32)| number * times + more;
             let (changes, looks) = (seen.injector.changes(), seen.looks);
             let most = bound(expected.injector.changes(), CHANGES_BOUND);
-            ensure!(changes <= most, "{changes} requests that change something, over {most}");
+            ensure!(changes <= most, "{changes} write requests exceed the limit of {most}");
             let most = bound(expected.looks, LOOKS_BOUND);
-            ensure!(looks <= most, "the cluster was looked at {looks} times, over {most}");
+            ensure!(looks <= most, "{looks} reconciles exceed the limit of {most}");
         }
         Ok(seen)
     }
 
-    /// Shows what there is to a failure.
+    /// Prints the end of the operator's log and its last write requests, to diagnose a failure.
     pub(crate) fn diagnose(&self) {
         let log = std::fs::read_to_string(&self.operator.log).unwrap_or_default();
         let log = log.lines().map(str::to_owned).collect();
@@ -172,7 +173,7 @@ impl Bench {
         }
     }
 
-    /// Lets everything go, and waits for none of it.
+    /// Stops the operator and deletes the namespace, without waiting for the deletion to finish.
     pub(crate) async fn end(self) -> anyhow::Result<()> {
         let (api, path) = (self.api.clone(), format!("/api/v1/namespaces/{}", self.namespace));
         drop(self);
@@ -193,7 +194,7 @@ impl Bench {
         within(&self.namespace, "kvclusters", CLUSTER)
     }
 
-    /// Without a fault. Where there is no shorter way, by another cluster.
+    /// Brings the cluster to a state without faults. This may involve deleting and recreating it.
     pub(crate) async fn bring(&mut self, to: Stand) -> anyhow::Result<()> {
         self.arm(None).await?;
         while self.stand != to {
@@ -258,8 +259,8 @@ impl Bench {
                 for (index, replicas) in numbers.iter().enumerate() {
                     self.patch_spec(json!({ "replicas": replicas })).await?;
                     if index + 1 < numbers.len() {
-                        // What goes wrong may keep it from that for long, and then the change is
-                        // turned round before it begins.
+                        // The fault may delay the rebalance for long. In that case the next change
+                        // reverses this one before it has started.
                         let has_begun = |cluster: &Value| {
                             let members = &cluster["status"]["ring"]["members"];
                             members.as_array().is_some_and(|members| members.len() > 3)
@@ -287,7 +288,7 @@ impl Bench {
         }
     }
 
-    /// Takes the volume of a server away, and waits until the server has a new claim.
+    /// Takes away a storage pod's volume, and waits until the pod has a new PVC.
     async fn lose_volume(&self, how: Change) -> anyhow::Result<()> {
         let name = format!("data-{CLUSTER}-1");
         let path = within(&self.namespace, "persistentvolumeclaims", &name);
@@ -303,10 +304,9 @@ impl Bench {
             self.api.delete(&path, &json!({})).await?;
         }
         let is_new = |claim: &Value| claim["metadata"]["uid"].as_str().is_some_and(|it| it != uid);
-        self.comes("a new claim", &path, is_new).await
+        self.comes("a new PVC", &path, is_new).await
     }
 
-    /// Makes a cluster, with that specification.
     pub(crate) async fn create(&self, name: &str, spec: &Value) -> anyhow::Result<()> {
         let cluster = json!({
             "apiVersion": "ringkv.dev/v1alpha1",
@@ -317,7 +317,7 @@ impl Bench {
         self.api.create(&within(&self.namespace, "kvclusters", ""), &cluster).await
     }
 
-    /// Waits until an object is so.
+    /// Waits until the object at `path` satisfies a predicate.
     pub(crate) async fn comes(
         &self,
         what: &str,
@@ -331,7 +331,7 @@ impl Bench {
         wait::until(what, COMES_WITHIN, look).await
     }
 
-    /// Waits until a condition has that reason.
+    /// Waits until one of the cluster's conditions has the given reason.
     pub(crate) async fn wait_reason(&self, reason: &str) -> anyhow::Result<()> {
         self.comes(&format!("the reason {reason}"), &self.path(), |resource| {
             let mut conditions = resource["status"]["conditions"].as_array().into_iter().flatten();
@@ -340,7 +340,7 @@ impl Bench {
         .await
     }
 
-    /// Waits until everything is as it should be at the end; the form of it.
+    /// Waits until the cluster has settled in the given state, and returns its normalized objects.
     pub(crate) async fn settle(
         &self,
         stand: Stand,
@@ -351,13 +351,13 @@ impl Bench {
         wait::until("the cluster settles", SETTLED_WITHIN, look).await
     }
 
-    /// The form, if it is settled.
+    /// Returns the cluster's normalized objects, or an error if it has not settled.
     async fn look(&self, stand: Stand, expected: Option<&Form>) -> anyhow::Result<Form> {
         let found = self.api.find(&self.path()).await?;
         match (stand.size(), &found) {
             (Some(size), Some(resource)) => require_settled(resource, size)?,
-            (Some(_), None) => bail!("there is no resource"),
-            (None, found) => ensure!(found.is_none(), "the resource is there"),
+            (Some(_), None) => bail!("the KvCluster does not exist"),
+            (None, found) => ensure!(found.is_none(), "the KvCluster still exists"),
         }
         let form = form(&self.api.objects(&self.namespace).await?);
         let wrong = match (expected, stand.size()) {
@@ -372,17 +372,17 @@ impl Bench {
         Ok(form)
     }
 
-    /// Requires that everything is there that was written, that no pod and no claim went that was
-    /// needed, and that the operator writes nothing any more, however often it looks.
+    /// Checks that all written data is intact, that no pod or PVC was deleted while it was needed,
+    /// and that further reconciles write nothing.
     pub(crate) async fn require_sound(&self) -> anyhow::Result<()> {
         if self.stand != Stand::Deleted {
             let is_there =
                 async || self.data.require(&self.resource().await?, &self.addresses()).await;
-            wait::until("the data is there", patience(self.stand), is_there).await?;
+            wait::until("the data is intact", patience(self.stand), is_there).await?;
         }
         self.require_quiet().await?;
         let accusations = self.kubelet.judge.accusations(&self.namespace);
-        ensure!(accusations.is_empty(), "it should not have been: {}", accusations.join("; "));
+        ensure!(accusations.is_empty(), "safety violations: {}", accusations.join("; "));
         Ok(())
     }
 
@@ -403,10 +403,10 @@ impl Bench {
                 return Ok(());
             }
         }
-        bail!("it does not go quiet, and last wrote {}", written.join(", "))
+        bail!("the operator keeps writing; last writes: {}", written.join(", "))
     }
 
-    /// How often the operator has looked at a cluster since it was started.
+    /// The number of reconciles since the operator started.
     async fn looks(&self) -> anyhow::Result<u32> {
         self.metric("ringkv_operator_reconciles_total").await
     }
@@ -420,7 +420,7 @@ impl Bench {
     }
 }
 
-/// Requires that the resource is as specified.
+/// Checks that the status reports a healthy cluster with this shard count and replication factor.
 fn require_settled(resource: &Value, (servers, copies): (u32, u32)) -> anyhow::Result<()> {
     let status = &resource["status"];
     let holds = |kind: &str| {
@@ -434,7 +434,7 @@ fn require_settled(resource: &Value, (servers, copies): (u32, u32)) -> anyhow::R
             && status["copies"] == format!("{copies}/{copies}")
             && ["Ready", "Available"].into_iter().all(holds)
             && !["Progressing", "Degraded", "Rebalancing"].into_iter().any(holds),
-        "wanted are {servers} servers with {copies} copies, and the status is {status}"
+        "expected {servers} shards with {copies} replicas each, but the status is {status}"
     );
     Ok(())
 }

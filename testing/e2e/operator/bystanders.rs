@@ -1,5 +1,6 @@
-//! Shell. More clusters under the operator of a bench. Their pods stay pending, so they cost no
-//! processes, but the operator has to reconcile them like any other.
+//! Shell. Bystanders are additional clusters managed by a bench's operator. Their pods stay
+//! pending, so they cost no processes, but the operator has to reconcile them like any other
+//! cluster.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -18,12 +19,12 @@ use crate::api::{BYSTANDER, within};
 use crate::bench::{Bench, COMES_WITHIN};
 use crate::lifecycle::NOWHERE;
 
-/// How long a status may take to follow a change before the cluster counts as ignored.
+/// A cluster counts as ignored if its status takes longer than this to reflect a change.
 const FOLLOWS_WITHIN: Duration = Duration::from_secs(30);
 
 impl Bench {
-    /// Creates bystanders until there are so many, every second one with three replicas, and waits
-    /// until the operator reports that their pods cannot run.
+    /// Creates bystanders until there are `total`, every second one with three replicas. Waits
+    /// until the operator reports that their pods cannot be scheduled.
     pub(crate) async fn add_bystanders(&mut self, total: usize) -> anyhow::Result<()> {
         let new = self.bystanders..total;
         for number in new.clone() {
@@ -50,8 +51,8 @@ impl Bench {
         Ok(())
     }
 
-    /// Changes the specifications of these bystanders at once, and requires that each status
-    /// follows. The time that each took, in ascending order.
+    /// Changes the specs of these bystanders concurrently, and waits until each status reflects the
+    /// change. Returns the latencies in ascending order.
     pub(crate) async fn change_bystanders(
         &mut self,
         numbers: Range<usize>,
@@ -96,7 +97,7 @@ fn name(number: usize) -> String {
     format!("{BYSTANDER}{number}")
 }
 
-/// Whether a status counts all pods, and has the message of the scheduler.
+/// Whether a status counts all pods and includes the scheduler's message.
 fn is_pending(status: &Value) -> bool {
     status["replicas"] == 3 && status["conditions"].to_string().contains("nodes are available")
 }

@@ -1,4 +1,5 @@
-//! Shell. Data in a cluster, written and read at its servers directly, so that no router is needed.
+//! Shell. Writes and verifies test data. It connects directly to the shards, so no router is
+//! needed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,18 +12,18 @@ use serde_json::Value;
 
 use crate::workflow::Stand;
 
-/// Keys of a cluster.
+/// Number of keys in a cluster.
 const KEYS: u32 = 300;
-/// Of them, so many are written again before each case.
+/// Number of keys that are overwritten before each case.
 const KEYS_AGAIN: u32 = 30;
-/// The RESP port of a server.
+/// The RESP port of an unreplicated shard.
 const RESP_PORT: u16 = 6400;
-/// The RESP port of the replicas of server 0; those of another server add its ordinal.
+/// The RESP port of shard 0's replicas. Other shards add their ordinal to it.
 const REPLICA_PORT: u16 = 7000;
 /// How long the status may name a former leader.
 const LEADER_WITHIN: Duration = Duration::from_secs(30);
 
-/// What was written and acknowledged.
+/// The acknowledged value of each key.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Data {
     values: BTreeMap<String, String>,
@@ -30,8 +31,8 @@ pub(crate) struct Data {
 }
 
 impl Data {
-    /// Writes: everything the first time, and later a part of it. After a failure it writes
-    /// the same values again.
+    /// Writes all keys on the first call, and a subset on later calls. A retry after a failure
+    /// writes the same values again.
     pub(crate) async fn write(
         &mut self,
         cluster: &Value,
@@ -53,7 +54,7 @@ impl Data {
         Ok(())
     }
 
-    /// Requires that every key is at its owner, with its last value, and nothing else anywhere.
+    /// Checks that each shard has exactly the keys that it owns, with their latest values.
     pub(crate) async fn require(
         &self,
         cluster: &Value,
@@ -64,7 +65,7 @@ impl Data {
             let found = scan(&address).await?;
             ensure!(
                 found == expected,
-                "{server} shows {} keys that it should not, and lacks {} of {}",
+                "{server} has {} unexpected keys and is missing {} of {}",
                 found.difference(&expected).count(),
                 expected.difference(&found).count(),
                 expected.len()
@@ -80,7 +81,7 @@ impl Data {
     }
 }
 
-/// The keys of each server.
+/// Groups the keys by the shard that owns them.
 fn owners(
     cluster: &Value,
     keys: impl Iterator<Item = String>,
@@ -90,12 +91,12 @@ fn owners(
     Ok(expected_keys(&assignment(&document)?, keys))
 }
 
-/// For how long a failed write or check is repeated: not at all where no leader can change.
+/// How long to retry a failed write or check. Zero without replication, as no leader can change.
 pub(crate) const fn patience(stand: Stand) -> Duration {
     if matches!(stand, Stand::Replicated(_)) { LEADER_WITHIN } else { Duration::ZERO }
 }
 
-/// Where a server answers: in its own pod, or in that of its leader.
+/// The RESP address of a shard: its leader's pod if it is replicated, or else its own pod.
 fn address(
     cluster: &Value,
     addresses: &BTreeMap<String, String>,
@@ -105,6 +106,6 @@ fn address(
     let leader = servers.find(|one| one["name"] == server).and_then(|one| one["leader"].as_str());
     let ordinal: u16 = server.rsplit('-').next().unwrap_or_default().parse()?;
     let (pod, port) = leader.map_or((server, RESP_PORT), |pod| (pod, REPLICA_PORT + ordinal));
-    let address = addresses.get(pod).with_context(|| format!("no {pod} runs"))?;
+    let address = addresses.get(pod).with_context(|| format!("{pod} is not running"))?;
     Ok(format!("{address}:{port}"))
 }

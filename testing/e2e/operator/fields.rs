@@ -1,5 +1,5 @@
-//! Pure. Every field of the specification, with another value that it can have, and the values that
-//! cannot be carried out until they are taken back.
+//! Pure. The trials of the sweep: an alternative value for every field of the spec, and values that
+//! block the operator until they are reverted.
 
 use std::collections::BTreeSet;
 
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use crate::stories::Story;
 use crate::workflow::REPLACE_AFTER;
 
-/// Something to try on a cluster of three servers, which has to be as before at the end.
+/// An experiment on a three-shard cluster, which must end up in its original state.
 #[derive(Clone, Debug)]
 pub(crate) enum Trial {
-    /// A change of the specification, and the one that takes it back, as merge patches; with the
-    /// reason that is told, where it is not carried out.
+    /// Two merge patches: a change of the spec, and its reversal. If the change cannot take effect,
+    /// `reason` is the condition reason that the operator must report.
     Change {
         out: Value,
         back: Value,
@@ -21,19 +21,19 @@ pub(crate) enum Trial {
     Story(Story),
 }
 
-/// Fields that cannot be changed and changed back here, each with the test that shows it.
+/// Fields that cannot be changed and reverted, each with the test that covers it instead.
 const FIXED: [(&str, &str); 4] = [
-    ("virtualNodes", "the definition forbids it: crates/crd/tests/bad"),
-    ("placement", "the definition forbids it: crates/crd/tests/bad"),
-    ("storage.class", "the definition forbids it: crates/crd/tests/bad"),
+    ("virtualNodes", "the CRD forbids it: crates/crd/tests/bad"),
+    ("placement", "the CRD forbids it: crates/crd/tests/bad"),
+    ("storage.class", "the CRD forbids it: crates/crd/tests/bad"),
     ("storage.size", "it only grows: the workflow storage-grows"),
 ];
 
 /// Fields that are only valid together, and so have one trial.
 const MOUNTS: [&str; 2] = ["node, router: volumes", "node, router: volumeMounts"];
 
-/// Each field with another value, and with the one that it has in a cluster of the test. Those with
-/// two paths are set together.
+/// Each field with an alternative value and its original value. The prefix `node, router: ` sets
+/// the field in both sections at once.
 fn fields() -> Vec<(&'static str, Value, Value)> {
     let term = json!({ "labelSelector": {}, "topologyKey": "kubernetes.io/hostname" });
     let affinity = json!({ "podAntiAffinity": {
@@ -83,7 +83,7 @@ fn fields() -> Vec<(&'static str, Value, Value)> {
     ]
 }
 
-/// The paths of the fields that are meant.
+/// Expands a name from [`fields`] into field paths.
 fn paths(name: &str) -> Vec<String> {
     match name.strip_prefix("node, router: ") {
         Some(field) => vec![format!("node.{field}"), format!("router.{field}")],
@@ -91,7 +91,7 @@ fn paths(name: &str) -> Vec<String> {
     }
 }
 
-/// A merge patch that gives these fields that value.
+/// A merge patch that sets all these fields to `value`.
 fn patch(paths: &[String], value: &Value) -> Value {
     let mut patch = json!({});
     for path in paths {
@@ -100,7 +100,7 @@ fn patch(paths: &[String], value: &Value) -> Value {
     patch
 }
 
-/// Each field out and back; then what cannot be carried out.
+/// The trials that change and revert each field, followed by those that block the operator.
 pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
     let fields = fields().into_iter().map(|(name, out, back)| {
         let (paths, reason) = (paths(name), (name == "paused").then_some("Paused"));
@@ -137,7 +137,7 @@ pub(crate) fn trials() -> impl Iterator<Item = (&'static str, Trial)> {
     fields.chain(blocked).chain([("a Secret that is not there", failed)])
 }
 
-/// The fields of the definition's schema that nothing here changes.
+/// The fields of the CRD schema that no trial covers.
 pub(crate) fn left_out(schema: &Value) -> Vec<String> {
     let changed = fields().into_iter().map(|(name, ..)| name).chain(MOUNTS).flat_map(paths);
     let known: BTreeSet<String> =
@@ -148,7 +148,7 @@ pub(crate) fn left_out(schema: &Value) -> Vec<String> {
     fields
 }
 
-/// The paths of fields down to those that are known, or have no fields of their own.
+/// Collects the paths of the schema's leaf fields. Known fields count as leaves.
 fn leaves(path: &str, schema: &Value, known: &BTreeSet<String>, fields: &mut Vec<String>) {
     let inner = schema["properties"].as_object().filter(|_| !known.contains(path));
     match inner {

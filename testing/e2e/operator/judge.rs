@@ -1,11 +1,11 @@
-//! Shell. Judges every pod and every claim that goes: none may go that is needed.
+//! Shell. Checks every deletion of a pod or PVC: nothing may be deleted while it is still needed.
 //!
-//! The moment at which a pod or claim is asked to go is the last one at which everything is still
-//! there: the ring document is read live, and the server says itself what it owns.
+//! The check runs when the deletion is requested, which is the last moment at which the ring
+//! document can be compared with what the running shard reports that it owns.
 //!
-//! The operator may delete the claim of a server that stays only once the node of its volume has
-//! been lost for `replaceAfterSeconds`. Its other conditions always hold here: a cluster loses one
-//! node at a time, and there is a free one.
+//! The operator may delete the PVC of a remaining shard only after the volume's node has been lost
+//! for `replaceAfterSeconds`. Its other conditions for a replacement always hold here, because a
+//! cluster loses one node at a time and a spare node exists.
 
 use std::collections::BTreeMap;
 use std::sync::Mutex;
@@ -17,31 +17,31 @@ use crate::api::{Api, text, within};
 use crate::lock;
 use crate::workflow::REPLACE_AFTER;
 
-/// What a server last said of itself.
+/// The last state that a shard reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastState {
     pub(crate) owns: bool,
-    /// Whether it ever owned something.
+    /// Whether the shard ever owned a range.
     pub(crate) ever_granted: bool,
     pub(crate) is_retired: bool,
 }
 
-/// What the test itself has done to a claim.
+/// A fault that the test itself has injected for a PVC.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Fate {
     Deleted,
-    /// The node of its volume has been lost since then.
+    /// The volume's node has been lost since this instant.
     NodeLost(Instant),
 }
 
-/// Judges, and remembers.
+/// Checks deletions and collects the violations.
 pub(crate) struct Judge {
     api: Api,
-    /// By UID of the claim: what the server on it said when its pod went.
+    /// The state that each shard reported when its pod was deleted, by PVC UID.
     last: Mutex<BTreeMap<String, LastState>>,
-    /// By UID of the claim.
+    /// The injected faults, by PVC UID.
     pub(crate) fates: Mutex<BTreeMap<String, Fate>>,
-    /// What should not have been, each with its namespace before it.
+    /// The violations, each prefixed with its namespace.
     accusations: Mutex<Vec<String>>,
 }
 
@@ -50,7 +50,7 @@ impl Judge {
         Self { api, last: Mutex::default(), fates: Mutex::default(), accusations: Mutex::default() }
     }
 
-    /// What should not have been in that namespace.
+    /// Returns the violations in a namespace.
     pub(crate) fn accusations(&self, namespace: &str) -> Vec<String> {
         let here = format!("{namespace}/");
         lock(&self.accusations).iter().filter(|one| one.starts_with(&here)).cloned().collect()
@@ -62,14 +62,14 @@ impl Judge {
         lock(&self.accusations).push(format!("{namespace}/{name}: {what}"));
     }
 
-    /// A server's pod is asked to go, and its process still runs, unless it was on its way.
+    /// Checks the deletion of a storage pod. Its process still runs, unless it was already exiting.
     pub(crate) async fn pod_goes(
         &self,
         pod: &Value,
         claim_uid: &str,
         last: Option<LastState>,
     ) -> anyhow::Result<()> {
-        // It has to go for a new volume.
+        // Replacing a volume requires deleting its pod.
         if lock(&self.fates).contains_key(claim_uid) {
             return Ok(());
         }
@@ -78,7 +78,7 @@ impl Judge {
         }
         let (metadata, server) = (&pod["metadata"], text(&pod["metadata"]["name"]));
         let Some((resource, ordinal)) = self.cluster(pod, &server).await? else { return Ok(()) };
-        // It was of an earlier resource of that name, with which it goes.
+        // The pod belonged to an earlier cluster of the same name, and is deleted along with it.
         let made = |metadata: &Value| text(&metadata["creationTimestamp"]);
         if made(metadata) < made(&resource["metadata"]) {
             return Ok(());
@@ -87,22 +87,22 @@ impl Judge {
         let set = within(&text(&metadata["namespace"]), "statefulsets", &cluster);
         let set = self.api.find(&set).await?.unwrap_or_default();
         if set["spec"].is_null() || set["metadata"]["deletionTimestamp"].is_string() {
-            self.accuse(pod, "its StatefulSet went");
+            self.accuse(pod, "its StatefulSet was deleted");
         } else if set["spec"]["replicas"].as_i64().is_some_and(|replicas| ordinal >= replicas) {
             self.judge(pod, &resource, &server, last);
         } else if metadata["labels"]["controller-revision-hash"] == set["status"]["updateRevision"]
         {
-            self.accuse(pod, "a pod of the present revision was replaced");
+            self.accuse(pod, "a pod of the current revision was replaced");
         }
         Ok(())
     }
 
-    /// A claim is asked to go, or gone.
+    /// Checks the deletion of a PVC that is terminating or already gone.
     pub(crate) async fn claim_goes(&self, claim: &Value) -> anyhow::Result<()> {
         let metadata = &claim["metadata"];
         if let Some(fate) = lock(&self.fates).get(&text(&metadata["uid"])) {
             if matches!(fate, Fate::NodeLost(since) if since.elapsed() < REPLACE_AFTER) {
-                self.accuse(claim, "it went before its node was lost for replaceAfterSeconds");
+                self.accuse(claim, "deleted before replaceAfterSeconds had elapsed");
             }
             return Ok(());
         }
@@ -111,26 +111,26 @@ impl Judge {
         let last = lock(&self.last).get(&text(&metadata["uid"])).copied();
         self.judge(claim, &resource, &server, last);
         if metadata["annotations"]["ringkv.dev/retired"].is_null() {
-            self.accuse(claim, "a claim went that is not marked as retired");
+            self.accuse(claim, "deleted without being marked as retired");
         }
         Ok(())
     }
 
-    /// What a server is needed for.
+    /// Records a violation if the deleted object's shard is still needed.
     fn judge(&self, object: &Value, cluster: &Value, server: &str, last: Option<LastState>) {
         let ring = &cluster["status"]["ring"];
         let listed = [&ring["members"], &ring["leaving"]];
         let mut listed = listed.into_iter().filter_map(Value::as_array).flatten();
         if listed.any(|member| member["name"] == server) {
-            self.accuse(object, "it went, and the ring document lists its server");
+            self.accuse(object, "deleted while the ring document lists its shard");
         }
         if last.is_some_and(|last| last.owns || (last.ever_granted && !last.is_retired)) {
-            self.accuse(object, &format!("it went, and its server last said {last:?}"));
+            self.accuse(object, &format!("deleted although its shard last reported {last:?}"));
         }
     }
 
-    /// The resource that a server belongs to, and its number. `None` if the resource is gone or on
-    /// its way out, and everything may go.
+    /// Returns a shard's `KvCluster` and its ordinal. Returns `None` if the cluster is gone or
+    /// terminating, in which case anything may be deleted.
     async fn cluster(&self, object: &Value, server: &str) -> anyhow::Result<Option<(Value, i64)>> {
         let Some((cluster, ordinal)) = server.rsplit_once('-') else { return Ok(None) };
         let path = within(&text(&object["metadata"]["namespace"]), "kvclusters", cluster);

@@ -1,7 +1,8 @@
-//! Shell. The kubelet of this test: gives volumes to claims, and has each pod looked after.
+//! Shell. A stand-in for the kubelet and the volume provisioner: it provisions volumes for PVCs,
+//! and starts a task for each pod.
 //!
-//! Each volume is bound to a node of its own. So replicas never share a node, and a test can lose
-//! one without harm to the clusters of other tests.
+//! Each volume is bound to its own node. Replicas therefore never share a node, and a test can lose
+//! a node without affecting the clusters of other tests.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,31 +27,31 @@ use crate::api::{Api, text, within};
 use crate::judge::{Fate, Judge};
 use crate::lock;
 
-/// The node of all routers. It never has a server, so it is free for any replacement.
+/// The node of all routers. It never runs a storage pod, so it is free for any replacement.
 pub(crate) const MACHINE: &str = "bench";
-/// The storage class whose claims get volumes.
+/// The storage class for which volumes are provisioned.
 const CLASS: &str = "bench";
 const NODES: &str = "/api/v1/nodes";
 const VOLUMES: &str = "/api/v1/persistentvolumes";
 const HOSTNAME: &str = "kubernetes.io/hostname";
-/// The labels of what is looked after.
+/// The label that selects the pods and PVCs to manage.
 const LABEL: &str = "ringkv.dev/cluster";
 
 /// Starts the task that runs a pod, given a channel with the latest version of the pod object.
 type StartPod = fn(Arc<Kubelet>, watch::Receiver<Value>);
 
-/// The kubelet.
+/// Runs the pods and provisions the volumes of all test clusters.
 pub(crate) struct Kubelet {
     pub(crate) api: Api,
     pub(crate) binary: PathBuf,
-    /// With which servers read the ring document, past any fault.
+    /// The kubeconfig with which shards read the ring document. It bypasses the fault proxy.
     pub(crate) kubeconfig: PathBuf,
     directory: TempDir,
     pub(crate) judge: Judge,
     addresses: AtomicU32,
-    /// Pods that are looked after, by UID.
+    /// The managed pods, by UID.
     pods: Mutex<BTreeMap<String, watch::Sender<Value>>>,
-    /// Addresses of running servers, by namespace and name.
+    /// The addresses of the running storage pods, by namespace and name.
     pub(crate) running: Mutex<BTreeMap<(String, String), String>>,
 }
 
@@ -73,7 +74,7 @@ impl Kubelet {
         }))
     }
 
-    /// Looks after every pod and claim of a cluster, until the task is aborted.
+    /// Manages the pods and PVCs of all clusters until the task is aborted.
     pub(crate) async fn run(self: Arc<Self>, start: StartPod) -> anyhow::Result<()> {
         let pods =
             self.watch::<Pod>(|kubelet, pod, is_gone| kubelet.pod_event(pod, is_gone, start));
@@ -84,7 +85,7 @@ impl Kubelet {
         Ok(())
     }
 
-    /// Tells every object as it is now, and whether it is gone.
+    /// Passes every version of every object to a callback, along with whether it has been deleted.
     async fn watch<K>(
         self: &Arc<Self>,
         tell: impl Fn(&Arc<Self>, Value, bool),
@@ -135,7 +136,7 @@ impl Kubelet {
         }
     }
 
-    /// Makes a volume for a claim that has none, or lets it grow.
+    /// Provisions a volume for an unbound PVC, or expands the volume of a bound one.
     async fn provide(&self, claim: &Value) -> anyhow::Result<()> {
         let metadata = &claim["metadata"];
         let (namespace, name) = (text(&metadata["namespace"]), text(&metadata["name"]));
@@ -169,7 +170,7 @@ impl Kubelet {
         self.api.create(VOLUMES, &volume).await
     }
 
-    /// Removes the volume of a claim that is gone, with its data and its node.
+    /// Removes a deleted PVC's volume, along with its data and its node.
     async fn reclaim(&self, claim: &Value) -> anyhow::Result<()> {
         let uid = text(&claim["metadata"]["uid"]);
         self.api.delete(&format!("{VOLUMES}/pv-{uid}"), &json!({})).await?;
@@ -178,7 +179,7 @@ impl Kubelet {
         std::fs::remove_dir_all(&path).with_context(|| format!("remove {}", path.display()))
     }
 
-    /// Registers a node that is ready and has room for any pod of the tests.
+    /// Registers a ready node with enough capacity for any pod of the tests.
     pub(crate) async fn add_node(&self, name: &str) -> anyhow::Result<()> {
         let room = json!({ "cpu": "64", "memory": "64Gi", "pods": "1000" });
         let node = json!({
@@ -190,8 +191,8 @@ impl Kubelet {
         self.set_node(name, "True", &Value::Null).await
     }
 
-    /// Stops the node of a claim for good. Its server is killed, and its pod stays until it is
-    /// deleted by force.
+    /// Fails the node of a PVC permanently. The storage pod's process is killed, and the pod object
+    /// remains until it is force-deleted.
     pub(crate) async fn lose_node(&self, claim_uid: &str) -> anyhow::Result<()> {
         lock(&self.judge.fates).insert(claim_uid.to_owned(), Fate::NodeLost(Instant::now()));
         let taints = json!([{ "key": "node.kubernetes.io/unreachable", "effect": "NoSchedule" }]);
@@ -210,34 +211,34 @@ impl Kubelet {
         self.api.merge(&format!("{NODES}/{name}"), &spec).await.map(drop)
     }
 
-    /// The directory with the data of a claim.
+    /// The directory that holds a PVC's data.
     pub(crate) fn volume(&self, claim_uid: &str) -> anyhow::Result<PathBuf> {
         self.directory(&format!("volumes/{claim_uid}"))
     }
 
-    /// Where the servers of a namespace run, by name.
+    /// The addresses of the running storage pods in a namespace, by name.
     pub(crate) fn addresses(&self, namespace: &str) -> BTreeMap<String, String> {
         let running = lock(&self.running);
         let here = running.iter().filter(|((of, _), _)| of == namespace);
         here.map(|((_, name), address)| (name.clone(), address.clone())).collect()
     }
 
-    /// An address of the loopback that nobody had before.
+    /// Allocates an unused loopback address.
     pub(crate) fn new_address(&self) -> Ipv4Addr {
         let number = self.addresses.fetch_add(1, Ordering::Relaxed);
         let [_, high, middle, low] = (number / 250 * 256 + number % 250 + 1).to_be_bytes();
         Ipv4Addr::new(127, 64 | high & 63, middle, low)
     }
 
-    /// A directory of that name.
+    /// Creates a directory under the test's temporary directory, and returns its path.
     pub(crate) fn directory(&self, name: &str) -> anyhow::Result<PathBuf> {
         let path = self.directory.path().join(name);
-        std::fs::create_dir_all(&path).with_context(|| format!("make {}", path.display()))?;
+        std::fs::create_dir_all(&path).with_context(|| format!("create {}", path.display()))?;
         Ok(path)
     }
 }
 
-/// The node that has the volume of a claim.
+/// The name of the node that holds a PVC's volume.
 pub(crate) fn node_of(claim_uid: &str) -> String {
     format!("node-{claim_uid}")
 }

@@ -10,7 +10,7 @@ use crate::kubelet::{Kubelet, MACHINE, node_of};
 use crate::pod::Pod;
 use crate::server;
 
-/// In the name of an image, or as what is asked of a machine: nobody has it.
+/// An image tag, node selector value or storage class that can never be satisfied.
 pub(crate) const NOWHERE: &str = "nowhere";
 
 /// Spawns a task that runs the pod until it is deleted.
@@ -27,7 +27,7 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
     let spec = &pod.object["spec"];
     let container = &spec["containers"][0];
     let mut asked = spec["nodeSelector"].as_object().into_iter().flatten();
-    // The API server writes 1000 so.
+    // The API server normalizes a request for 1000 CPUs to `1k`.
     let is_large = text(&container["resources"]["requests"]["cpu"]).ends_with('k');
     if is_large || asked.any(|(_, value)| *value == NOWHERE) {
         let condition = json!({
@@ -37,7 +37,7 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
             "message": "0/1 nodes are available",
         });
         pod.tell(json!({ "conditions": [condition] })).await?;
-        // It has no node, so it goes without anybody.
+        // An unscheduled pod is deleted without a kubelet's confirmation.
         while pod.stays().await {}
         return Ok(());
     }
@@ -58,7 +58,7 @@ async fn run(pod: &mut Pod) -> anyhow::Result<()> {
         pod.tell_running(&address, true, 0).await?;
         while pod.stays().await {}
     }
-    // Its last: it has ended, and is gone.
+    // The process has exited, so complete the deletion as a kubelet would.
     let options = json!({ "gracePeriodSeconds": 0, "preconditions": { "uid": pod.uid } });
     pod.kubelet.api.delete(&pod.path(), &options).await
 }

@@ -1,8 +1,8 @@
-//! Shell. Everything that can go wrong between the operator and the API server, tried one after
-//! the other: the real operator, a real API server with its controllers, real servers with real
-//! data; between operator and API server a proxy that harms one request or one watch a case.
+//! Shell. Fault injection tests for the operator. They run the real operator against a real API
+//! server with its controllers, and real shards with data. A proxy between the operator and the API
+//! server disrupts one request or watch in each case.
 //!
-//! It is started by `cargo xtask operator-faults`, which starts the control plane before.
+//! Run them with `cargo xtask operator-faults`, which starts the control plane first.
 
 mod api;
 mod bench;
@@ -33,7 +33,7 @@ use clap::Parser as _;
 fn main() -> anyhow::Result<()> {
     let options = options::Options::parse();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.context("no runtime")?.block_on(run::run(&options))
+    runtime.context("cannot start the runtime")?.block_on(run::run(&options))
 }
 
 /// Locks a mutex, even if a thread panicked while it held the lock.

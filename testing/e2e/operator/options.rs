@@ -1,4 +1,4 @@
-//! Pure. The command line.
+//! Pure. The command-line options, which select the cases to run.
 
 use std::num::NonZeroUsize;
 
@@ -6,47 +6,47 @@ use clap::Parser;
 
 use crate::workflow::{Case, WORKFLOWS, Workflow};
 
-/// The workflows without replication that are run if none is named.
+/// The unreplicated workflows that run by default.
 const SHORT: [&str; 3] = ["create", "3-to-5", "5-to-3"];
 
-/// What to run. Without anything, a part of the faults in three workflows, and a sample of the
-/// crashes in those with three replicas.
+/// Test the operator under faults. By default, runs a subset of the faults in three unreplicated
+/// workflows, and a sample of the crashes in each replicated workflow.
 #[derive(Debug, Parser)]
 #[command(name = "cargo xtask operator-faults")]
 pub(crate) struct Options {
-    /// Such as 3-to-5/crash-before.3, image-roll/late.pods.2, delete/none
+    /// Cases to run, such as 3-to-5/crash-before.3, image-roll/late.pods.2 or delete/none
     #[arg(value_name = "CASE")]
     pub(crate) cases: Vec<Case>,
-    /// Every fault of this workflow; may be given several times
+    /// Run every fault of this workflow; may be repeated
     #[arg(long = "workflow", value_name = "NAME")]
     whole: Vec<Case>,
-    /// Every fault of every workflow
+    /// Run every fault of every workflow
     #[arg(long)]
     all: bool,
-    /// With --workflow or --all: only crashes of the operator, before and after every request
+    /// With --workflow or --all: only crash the operator, before and after every write request
     #[arg(long)]
     pub(crate) crashes: bool,
-    /// Chooses the sample of crashes
+    /// Seed for sampling the crashes
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub(crate) seed: u64,
-    /// Restart an operator of ten clusters so many times, and one of a settled cluster
+    /// Restart an operator with ten clusters N times, and also test restarts on settled clusters
     #[arg(long, value_name = "N")]
     pub(crate) restarts: Option<usize>,
-    /// Measure one cluster-wide operator with so many clusters, instead of any test
+    /// Instead of testing, benchmark one cluster-wide operator with N clusters
     #[arg(long, value_name = "N", exclusive = true)]
     pub(crate) scale: Option<NonZeroUsize>,
-    /// Every field of the specification out and back, instead of faults
+    /// Instead of injecting faults, change and revert every field of the spec
     #[arg(long)]
     pub(crate) sweep: bool,
 }
 
 impl Options {
-    /// Whether no fault of a workflow is left out.
+    /// Whether to run every fault of the selected workflows.
     pub(crate) fn is_whole(&self) -> bool {
         self.all || !self.whole.is_empty()
     }
 
-    /// The workflows to run, in an order in which each can begin.
+    /// The selected workflows, ordered so that each can start from the result of an earlier one.
     pub(crate) fn workflows(&self) -> impl Iterator<Item = &'static Workflow> {
         let named = self.cases.iter().chain(&self.whole).map(|case| case.workflow.name);
         let names: Vec<&str> = named.collect();

@@ -1,4 +1,4 @@
-//! Pure. Which cases there are, by what a run without faults has shown.
+//! Pure. Generates the fault cases from the requests and events observed in a run without faults.
 
 use std::collections::BTreeMap;
 
@@ -10,21 +10,21 @@ use crate::bench::Seen;
 use crate::options::Options;
 use crate::workflow::Case;
 
-/// With a fault there may be more requests than without: so many are tried beyond.
+/// A fault can cause additional requests, so the cases go this far beyond the reference count.
 const BEYOND: u32 = 2;
-/// Kinds from which the operator concludes what to do.
+/// The resource types on which the operator bases its decisions.
 const TELLING: [&str; 5] =
     ["kvclusters", "statefulsets", "pods", "persistentvolumeclaims", "secrets"];
-/// A short run tries every so many-th event and stale list.
+/// A short run tries every Nth watch fault and stale list.
 const SHORT_STRIDE: usize = 7;
-/// A short run does every so many-th request a harm that takes long.
+/// A short run injects the slow faults into every Nth request.
 const SHORT_SLOW_STRIDE: u32 = 10;
-/// A short run tries so many crashes in each workflow with three replicas.
+/// Number of crashes that a short run tries in each replicated workflow.
 const SAMPLE: usize = 3;
 
-/// Every case of the workflows that were run. In a short run each request meets a quarter of the
-/// harms, the next one another quarter; workflows with three replicas take much longer, and get a
-/// sample of crashes.
+/// Returns the cases of the selected workflows. In a short run, each request gets a quarter of the
+/// request faults, in rotation. Replicated workflows take much longer, so they get only a sample of
+/// the crashes.
 pub(crate) fn cases(options: &Options, references: &BTreeMap<&'static str, Seen>) -> Vec<Case> {
     let is_whole = options.is_whole();
     let is_tried = |(harm, k, n): &(Harm, u32, u32)| {

@@ -10,16 +10,16 @@ use tokio::sync::watch;
 use crate::api::{text, within};
 use crate::kubelet::Kubelet;
 
-/// How often a claim, a secret and a process are looked at.
+/// Interval between polls of a pod's PVC, Secrets and process.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// A pod that is looked after.
+/// A pod that the test's kubelet manages.
 pub(crate) struct Pod {
     pub(crate) kubelet: Arc<Kubelet>,
     pub(crate) namespace: String,
     pub(crate) name: String,
     pub(crate) uid: String,
-    /// As it was first seen: its specification does not change.
+    /// The first observed version of the object. A pod's spec does not change.
     pub(crate) object: Value,
     changes: watch::Receiver<Value>,
 }
@@ -32,7 +32,8 @@ impl Pod {
         Self { kubelet, namespace, name, uid, object, changes }
     }
 
-    /// Waits for a moment, or for a change; false once the pod is asked to go, or gone.
+    /// Waits for a change or one poll interval. Returns `false` once the pod is terminating or
+    /// gone.
     pub(crate) async fn stays(&mut self) -> bool {
         let changed = tokio::time::timeout(LOOK_EVERY, self.changes.changed()).await;
         !matches!(changed, Ok(Err(_)))
@@ -59,18 +60,18 @@ impl Pod {
             "target": { "apiVersion": "v1", "kind": "Node", "name": node },
         });
         match self.kubelet.api.create(&format!("{}/binding", self.path()), &binding).await {
-            // It is gone before it ran.
+            // The pod was deleted before it could be scheduled.
             Err(_) if self.kubelet.api.find(&self.path()).await?.is_none() => Ok(()),
             result => result,
         }
     }
 
-    /// Tells the status; the pod may be gone, and another one of its name there.
+    /// Patches the pod's status. Does nothing if the pod has been deleted or replaced.
     pub(crate) async fn tell(&self, status: Value) -> anyhow::Result<()> {
         let patch = json!({ "metadata": { "uid": self.uid }, "status": status });
         match self.kubelet.api.merge(&format!("{}/status", self.path()), &patch).await {
             Err(error) if format!("{error:#}").contains("onflict") => Ok(()),
-            result => result.map(drop).context("tell the status of a pod"),
+            result => result.map(drop).context("update the status of a pod"),
         }
     }
 

@@ -1,5 +1,5 @@
-//! Shell. The process of an operator: started, killed without notice, started again, as a node
-//! does with a container that ends.
+//! Shell. Supervises the operator process. The test can kill it at any time, and it is restarted
+//! like a container that has exited.
 
 use std::fs::OpenOptions;
 use std::path::{Path, PathBuf};
@@ -12,10 +12,10 @@ use serde_json::json;
 
 use crate::lock;
 
-/// How often it is looked whether it still runs.
+/// Interval between checks of whether the process is still running.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// A process that ends with this value.
+/// A child process that is killed on drop.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
@@ -26,22 +26,22 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended by itself.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 }
 
-/// An operator that is started again whenever it ends, and ends with this value.
+/// An operator process that is restarted whenever it exits, and killed on drop.
 pub(crate) struct Operator {
     pub(crate) log: PathBuf,
     process: Mutex<Option<Running>>,
-    /// How often it was started.
+    /// Number of times that the process has been started.
     pub(crate) starts: AtomicU32,
 }
 
 impl Operator {
-    /// Starts one that finds the API server at that URL, and has its files in that directory.
+    /// Starts an operator that connects to `url`. Its kubeconfig and log go into `directory`.
     pub(crate) fn start(
         binary: &Path,
         arguments: &[String],
@@ -76,12 +76,11 @@ impl Operator {
         Ok(operator)
     }
 
-    /// The id of the process, if it runs.
     pub(crate) fn id(&self) -> Option<u32> {
         lock(&self.process).as_ref().map(|process| process.0.id())
     }
 
-    /// Kills it without notice. It is started again soon.
+    /// Kills the process with SIGKILL. It is restarted within one poll interval.
     pub(crate) fn kill(&self) {
         lock(&self.process).take();
     }

@@ -1,5 +1,5 @@
-//! Shell. Stands between an operator and the API server, passes everything on, and does to one
-//! request or event what a fault says.
+//! Shell. A proxy between an operator and the API server. It forwards all traffic, and injects the
+//! armed fault into one request or watch event.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, Weak};
@@ -27,19 +27,18 @@ use crate::api::BYSTANDER;
 use crate::lock;
 use crate::process::Operator;
 
-/// How long a watch is held up, or silent before it breaks.
+/// How long a watch is delayed, or stays silent before it breaks.
 const HELD_UP: Duration = Duration::from_millis(1_500);
-/// How late a slow list is answered.
+/// The delay added to a slow list request.
 const SLOW_LIST: Duration = Duration::from_secs(1);
 
 type Answer = Response<UnsyncBoxBody<Bytes, kube::Error>>;
 
-/// The connection breaks without an answer.
+/// The error that makes the proxy close a connection without a response.
 #[derive(Debug, thiserror::Error)]
-#[error("the connection breaks here")]
+#[error("injected connection failure")]
 struct Broken;
 
-/// One proxy, for one operator.
 pub(crate) struct Proxy {
     state: Arc<State>,
     serving: JoinHandle<()>,
@@ -48,26 +47,26 @@ pub(crate) struct Proxy {
 struct State {
     upstream: Client,
     operator: Weak<Operator>,
-    /// Whether requests are taken and not answered.
+    /// Whether requests are accepted but get no response.
     silent: watch::Sender<bool>,
     armed: Mutex<Armed>,
 }
 
-/// What is counted, and what is still to be done.
+/// The armed fault, and the traffic recorded since it was armed.
 #[derive(Default)]
 struct Armed {
     injector: Injector,
-    /// The list of one kind as it was when the case began, for a fault that shows it again.
+    /// A list response from the start of the case, which a stale-list fault replays.
     old_list: Option<String>,
-    /// Kinds of which an old list was given: the next watch of them is held up.
+    /// Kinds for which a stale list was served. Their next watch is delayed.
     stale: BTreeSet<String>,
-    /// Kinds whose next watch has to begin anew from a list.
+    /// Kinds whose next watch fails with 410 Expired, which forces a relist.
     expired: BTreeSet<String>,
-    /// Requests that would change something.
+    /// The write requests, in order.
     changes: Vec<String>,
-    /// All requests, by verb and kind.
+    /// Request counts by verb and kind.
     requests: BTreeMap<(String, String), u32>,
-    /// The kind whose lists are answered late.
+    /// The kind whose list requests are delayed.
     slow: Option<&'static str>,
 }
 
@@ -83,7 +82,7 @@ impl Proxy {
         Self { state, serving }
     }
 
-    /// Begins to count anew, with that fault; the old list is shown again where it says so.
+    /// Resets the counters and arms a fault. A stale-list fault replays `old_list`.
     pub(crate) fn arm(&self, fault: Option<Fault>, old_list: Option<String>) {
         let mut armed = lock(&self.state.armed);
         let expired = std::mem::take(&mut armed.expired);
@@ -91,27 +90,27 @@ impl Proxy {
         armed.injector.arm(fault);
     }
 
-    /// Answers the lists of that kind late, until it is armed again.
+    /// Delays the list requests for this kind until the proxy is armed again.
     pub(crate) fn slow_down(&self, kind: Option<&'static str>) {
         lock(&self.state.armed).slow = kind;
     }
 
-    /// The number of requests by verb and kind, since it was armed.
+    /// The request counts by verb and kind since the proxy was armed.
     pub(crate) fn requests(&self) -> BTreeMap<(String, String), u32> {
         lock(&self.state.armed).requests.clone()
     }
 
-    /// From now on no request is answered, or each one again. Watches that have begun go on.
+    /// Stops or resumes responding to requests. Established watches are not affected.
     pub(crate) fn silence(&self, is_silent: bool) {
         self.state.silent.send_replace(is_silent);
     }
 
-    /// What has been counted, and what the fault has met.
+    /// A snapshot of the injector: its counts, and what the fault hit.
     pub(crate) fn seen(&self) -> Injector {
         lock(&self.state.armed).injector.clone()
     }
 
-    /// Requests that would change something, since it was armed.
+    /// The write requests since the proxy was armed.
     pub(crate) fn changes(&self) -> Vec<String> {
         lock(&self.state.armed).changes.clone()
     }
@@ -127,7 +126,7 @@ async fn serve(listener: TcpListener, state: Arc<State>) {
     while let Ok((stream, _)) = listener.accept().await {
         let state = Arc::clone(&state);
         let service = service_fn(move |request| answer(Arc::clone(&state), request));
-        // It ends where a fault breaks it, or the operator is killed.
+        // The task ends when a fault breaks the connection or the operator is killed.
         tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
     }
 }
@@ -139,7 +138,7 @@ async fn answer(state: Arc<State>, request: Request<Incoming>) -> Result<Answer,
     let (mut head, body) = request.into_parts();
     let body = body.collect().await.map_err(|_| Broken)?.to_bytes();
     if *state.silent.borrow() {
-        // Whoever has not given up by then asks again.
+        // Break the connection when the silence ends, so that a waiting client retries.
         let _ = state.silent.subscribe().wait_for(|is_silent| !is_silent).await;
         return Err(Broken);
     }
@@ -150,7 +149,7 @@ async fn answer(state: Arc<State>, request: Request<Incoming>) -> Result<Answer,
         let mut armed = lock(&state.armed);
         let verb = if asked.is_watch { "WATCH" } else { head.method.as_str() };
         *armed.requests.entry((verb.to_owned(), asked.kind.clone())).or_default() += 1;
-        // The old list is of one namespace; the operator also lists the pods of all.
+        // The stale list covers one namespace, but the operator also lists pods cluster-wide.
         if asked.is_list
             && uri.path().contains("/namespaces/")
             && armed.injector.stale_kind() == Some(&*asked.kind)
@@ -201,14 +200,14 @@ impl State {
     }
 }
 
-/// A watch on its way to the operator.
+/// Forwards the events of one watch to the operator.
 struct Relay {
     state: Arc<State>,
     kind: String,
     body: Body,
-    /// What has come of the next event.
+    /// Received bytes that have not been forwarded yet.
     pending: Vec<u8>,
-    /// Until when nothing is delivered.
+    /// No event is delivered before this time.
     held: Option<Instant>,
 }
 
@@ -219,7 +218,7 @@ impl Relay {
         Self { state, kind, body, pending: Vec::new(), held }
     }
 
-    /// The next event, when it is to be seen; `None` where the watch ends.
+    /// Returns the next event once it is due for delivery, or `None` when the watch ends.
     async fn next(&mut self) -> Option<Vec<u8>> {
         let end = loop {
             if let Some(end) = self.pending.iter().position(|byte| *byte == b'\n') {
@@ -229,7 +228,7 @@ impl Relay {
             self.pending.extend(frame.into_data().unwrap_or_default());
         };
         let event: Vec<u8> = self.pending.drain(..=end).collect();
-        // Not a mark or an error of the watch itself.
+        // Bookmarks and errors of the watch itself do not count as events.
         let kinds = ["ADDED", "MODIFIED", "DELETED"].map(|kind| format!("{{\"type\":\"{kind}\""));
         if kinds.iter().any(|start| event.starts_with(start.as_bytes())) {
             let passage = lock(&self.state.armed).injector.event(&self.kind);
@@ -237,7 +236,7 @@ impl Relay {
                 Passage::Through => {}
                 Passage::Later => self.held = Some(Instant::now() + HELD_UP),
                 Passage::Never => {
-                    // What comes meanwhile is swallowed; the next watch has to begin from a list.
+                    // Drop this event and all later ones, and force the next watch to relist.
                     tokio::time::sleep(HELD_UP).await;
                     lock(&self.state.armed).expired.insert(self.kind.clone());
                     return None;
@@ -250,7 +249,6 @@ impl Relay {
         Some(event)
     }
 
-    /// Passes the watch on, event by event.
     fn into_body(self) -> UnsyncBoxBody<Bytes, kube::Error> {
         let events = stream::unfold(self, |mut relay| async {
             relay.next().await.map(|event| (Ok(Frame::data(event.into())), relay))
@@ -259,7 +257,7 @@ impl Relay {
     }
 }
 
-/// What is about one connection, and not about what it carries.
+/// Removes the headers that apply to a single connection and must not be forwarded.
 fn drop_framing(headers: &mut HeaderMap) {
     for own in [header::HOST, header::CONTENT_LENGTH, header::TRANSFER_ENCODING] {
         headers.remove(own);
@@ -279,7 +277,7 @@ fn failure(code: u16, reason: &str) -> Value {
         "kind": "Status",
         "apiVersion": "v1",
         "status": "Failure",
-        "message": format!("{reason}, says the test"),
+        "message": format!("{reason}, injected by the test"),
         "reason": reason,
         "code": code,
     })

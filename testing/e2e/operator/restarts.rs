@@ -1,5 +1,5 @@
-//! Shell. Restarts of the operator: afterwards it must reconcile every cluster, and leave alone
-//! one that has settled.
+//! Shell. Tests operator restarts. A restarted operator must reconcile every cluster, and must not
+//! disturb one that has settled.
 
 use anyhow::{Context, ensure};
 use e2e::fault::WATCHED;
@@ -8,14 +8,14 @@ use e2e::wait;
 use crate::bench::{Bench, COMES_WITHIN};
 use crate::workflow::Stand;
 
-/// More than the operator reconciles at a time.
+/// More than the operator reconciles concurrently.
 const CLUSTERS: usize = 10;
-/// What the operator watches in the whole of Kubernetes.
+/// The cluster-scoped resources that the operator watches.
 const CLUSTER_WIDE: [&str; 3] = ["nodes", "persistentvolumes", "volumeattachments"];
 
 impl Bench {
-    /// Restarts the operator of several clusters so many times, and changes them all after each.
-    /// In every second start the lists of one kind are answered late.
+    /// Repeatedly restarts an operator of several clusters, and changes all of them after each
+    /// restart. On every second start, the list requests for one kind are delayed.
     pub(crate) async fn restart(&mut self, times: usize) -> anyhow::Result<()> {
         self.add_bystanders(CLUSTERS).await?;
         let kinds = WATCHED.into_iter().chain(CLUSTER_WIDE).cycle();
@@ -24,13 +24,13 @@ impl Bench {
             self.restart_until("ringkv_operator_leads").await?;
             let changed = self.change_bystanders(0..CLUSTERS).await;
             changed
-                .with_context(|| format!("after restart {number}, with late lists of {slow:?}"))?;
+                .with_context(|| format!("after restart {number}, with slow lists of {slow:?}"))?;
         }
         Ok(())
     }
 
-    /// Requires that a new operator applies the objects of a settled cluster, records its term in
-    /// the ring document, and writes nothing else: no status, no event, no deletion.
+    /// Checks that a restarted operator applies the objects of a settled cluster and records its
+    /// term in the ring document, but makes no other writes: no status, events or deletions.
     pub(crate) async fn restart_settled(&mut self, stand: Stand) -> anyhow::Result<()> {
         self.bring(stand).await?;
         self.require_quiet().await?;
@@ -41,18 +41,18 @@ impl Bench {
         let mut after = self.resource().await?["status"].take();
         let ring_writes = usize::from(before["ring"].take() != after["ring"].take());
         ensure!(before == after, "the status was {before}, and is {after}");
-        // A condition that changed and changed back shows here.
+        // This also catches a condition that changed and then changed back.
         let mut writes = self.proxy.changes();
         writes.retain(|line| !line.contains("fieldManager="));
-        ensure!(writes.len() <= ring_writes, "besides the applies it wrote {}", writes.join(", "));
+        ensure!(writes.len() <= ring_writes, "unexpected writes: {}", writes.join(", "));
         Ok(())
     }
 
-    /// Kills the operator, and waits until a metric of the next one is above zero.
+    /// Kills the operator, and waits until its replacement reports a nonzero value for `metric`.
     async fn restart_until(&self, metric: &str) -> anyhow::Result<()> {
         self.operator.kill();
         wait::until(metric, COMES_WITHIN, async || {
-            ensure!(self.metric(metric).await? > 0, "it is 0");
+            ensure!(self.metric(metric).await? > 0, "the metric is 0");
             Ok(())
         })
         .await

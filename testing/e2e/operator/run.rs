@@ -1,4 +1,4 @@
-//! Shell. Tries everything on several clusters at a time, one after the other on each.
+//! Shell. Runs the tasks on several clusters in parallel, one task at a time on each cluster.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
@@ -21,32 +21,29 @@ use crate::task::Task;
 use crate::workflow::{Case, Stand, WORKFLOWS, Workflow};
 use crate::{lock, scale};
 
-/// How many clusters there are at a time.
+/// Number of clusters under test at a time.
 const CLUSTERS: usize = 8;
-/// How many of them run workflows with three replicas, which take twelve processes or more.
+/// How many of those may run replicated workflows, which take twelve or more processes each.
 const MAX_REPLICATED: usize = 4;
-/// How often the results so far are printed, in tasks.
+/// Number of tasks between progress reports.
 const SAY_EVERY: usize = 25;
-/// After so many failures nothing further is begun.
+/// No new task starts after this many failures.
 const MAX_FAILURES: usize = 10;
-/// The definition of the resource.
 const DEFINITION: &str =
     "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/kvclusters.ringkv.dev";
 
-/// What all clusters share.
 struct Shared {
     kubelet: Arc<Kubelet>,
-    /// How each change ends where nothing goes wrong, by its name.
+    /// The result of each workflow without faults, by name.
     references: BTreeMap<&'static str, Seen>,
     tasks: Mutex<VecDeque<Task>>,
     results: Mutex<Results>,
 }
 
-/// What has been tried so far.
 #[derive(Debug, Default)]
 struct Results {
     tried: usize,
-    /// Of them, those whose fault met a request or event.
+    /// Number of tasks whose fault hit a request or event.
     met: usize,
     failed: Vec<String>,
 }
@@ -57,7 +54,7 @@ impl Results {
         match result {
             Ok(seen) => self.met += usize::from(seen.injector.met().is_some()),
             Err(error) => {
-                println!("FAILED: {error:#}\n    again: cargo xtask operator-faults {task}");
+                println!("FAILED: {error:#}\n    to repeat: cargo xtask operator-faults {task}");
                 self.failed.push(task.to_string());
             }
         }
@@ -67,28 +64,30 @@ impl Results {
     }
 }
 
-/// Runs what the options say.
+/// Runs the tests that the options select.
 pub(crate) async fn run(options: &Options) -> anyhow::Result<()> {
     let variable = |name: &str| {
         let value = std::env::var_os(name).filter(|value| !value.is_empty());
-        value.map(PathBuf::from).with_context(|| format!("{name} is not set: run it by xtask"))
+        value
+            .map(PathBuf::from)
+            .with_context(|| format!("{name} is not set: run this test with xtask"))
     };
     let (kubeconfig, binary) = (variable("KUBECONFIG")?, variable("RINGKV_BIN")?);
     let mut config = Config::infer().await.context("read KUBECONFIG")?;
-    // What is answered is passed on as it is.
+    // The proxy must forward error responses instead of retrying.
     config.default_retry = false;
-    let client = Client::try_from(config).context("make a client")?;
+    let client = Client::try_from(config).context("create a client")?;
     let kubelet = Kubelet::new(client, binary, kubeconfig)?;
     lay_out(&kubelet).await?;
     tokio::select! {
         ended = Arc::clone(&kubelet).run(lifecycle::start) => {
-            ended.and_then(|()| bail!("the kubelet has ended"))
+            ended.and_then(|()| bail!("the kubelet has stopped"))
         }
         result = try_all(options, &kubelet) => result,
     }
 }
 
-/// What a node and a storage class bring with them elsewhere.
+/// Creates the storage classes, the priority class and the node that the tests need.
 async fn lay_out(kubelet: &Kubelet) -> anyhow::Result<()> {
     let api = &kubelet.api;
     let class = json!({
@@ -122,7 +121,7 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
         let definition = kubelet.api.get(DEFINITION).await?;
         let schema = &definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"];
         let forgotten = left_out(&schema["properties"]["spec"]);
-        ensure!(forgotten.is_empty(), "the sweep knows nothing of {}", forgotten.join(", "));
+        ensure!(forgotten.is_empty(), "the sweep does not cover {}", forgotten.join(", "));
         let stories = STORIES.map(|(name, story)| (name, Trial::Story(story)));
         trials().chain(stories).map(|(name, trial)| Task::Trial(name, trial)).collect()
     } else if options.cases.is_empty() {
@@ -134,7 +133,7 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
         tasks.push_front(Task::Restarts(times));
         tasks.extend([Stand::Servers(3), Stand::Replicated(3)].map(Task::Settled));
     }
-    println!("{} to try, on {CLUSTERS} clusters at a time", tasks.len());
+    println!("running {} tasks on {CLUSTERS} clusters at a time", tasks.len());
     let shared = Shared {
         kubelet: Arc::clone(kubelet),
         references,
@@ -144,18 +143,18 @@ async fn try_all(options: &Options, kubelet: &Arc<Kubelet>) -> anyhow::Result<()
     try_join_all((0..CLUSTERS).map(|number| work(&shared, number))).await?;
     let results = lock(&shared.results);
     let Results { tried, met, failed } = &*results;
-    println!("{tried} tried; the faults of {met} met a request or an event");
+    println!("{tried} tried; in {met} of them the fault hit a request or an event");
     ensure!(failed.is_empty(), "{} failed: {}", failed.len(), failed.join(", "));
     Ok(())
 }
 
-/// How each change ends where nothing goes wrong.
+/// Runs each workflow without faults, to get the results that its cases are compared with.
 async fn references(
     options: &Options,
     kubelet: &Arc<Kubelet>,
 ) -> anyhow::Result<BTreeMap<&'static str, Seen>> {
-    // Those with three replicas take long, so each has a cluster of its own. The slowest are last
-    // in the list, and begin first.
+    // Replicated workflows are slow, so each gets its own cluster. The slowest are last in the
+    // list, so start them in reverse order.
     let (replicated, others): (Vec<_>, Vec<_>) =
         options.workflows().partition(|workflow| workflow.is_replicated());
     let groups = others.chunks(WORKFLOWS.len()).chain(replicated.rchunks(1));
@@ -164,7 +163,7 @@ async fn references(
     Ok(seen.into_iter().collect())
 }
 
-/// Runs these workflows without faults, one after the other on one cluster.
+/// Runs these workflows without faults, in sequence on one cluster.
 async fn reference(
     kubelet: &Arc<Kubelet>,
     number: usize,
@@ -175,14 +174,14 @@ async fn reference(
     for &workflow in workflows {
         let seen = bench.run(Case { workflow, fault: None }, None).await;
         let seen = seen.inspect_err(|_| bench.diagnose()).context(workflow.name)?;
-        println!("{}: {} requests that change something", workflow.name, seen.injector.changes());
+        println!("{}: {} write requests", workflow.name, seen.injector.changes());
         references.push((workflow.name, seen));
     }
     bench.end().await?;
     Ok(references)
 }
 
-/// Takes tasks until there are none.
+/// Runs tasks from the queue until none is left.
 async fn work(shared: &Shared, worker: usize) -> anyhow::Result<()> {
     let mut bench: Option<Bench> = None;
     let mut benches = 0;
@@ -218,7 +217,7 @@ async fn work(shared: &Shared, worker: usize) -> anyhow::Result<()> {
     }
 }
 
-/// The next task, rather one that begins where this cluster is.
+/// Takes the next task, preferring one that starts from the cluster's current state.
 fn next(shared: &Shared, worker: usize, stand: Stand) -> Option<Task> {
     if lock(&shared.results).failed.len() >= MAX_FAILURES {
         return None;
@@ -226,7 +225,7 @@ fn next(shared: &Shared, worker: usize, stand: Stand) -> Option<Task> {
     let mut tasks = lock(&shared.tasks);
     let may_take = |task: &Task| worker < MAX_REPLICATED || !task.is_replicated();
     let allowed = tasks.iter().enumerate().filter(|(_, task)| may_take(task));
-    // Workers that may take the slow cases begin with them.
+    // Workers that may run the slow cases start with those.
     let (index, _) = allowed.min_by_key(|(_, it)| (!it.is_replicated(), it.from() != stand))?;
     tasks.remove(index)
 }

@@ -1,5 +1,5 @@
-//! Shell. The benchmark of one cluster-wide operator with many clusters. It prints figures, and
-//! does not judge them.
+//! Shell. Benchmarks one cluster-wide operator with many clusters. It prints the measurements
+//! without checking them against limits.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -12,10 +12,10 @@ use crate::kubelet::Kubelet;
 
 /// How many clusters are changed one at a time.
 const SINGLE_CHANGES: usize = 20;
-/// How long requests are counted while nothing changes.
+/// How long requests are counted while the clusters are idle.
 const REST: Duration = Duration::from_secs(30);
 
-/// Measures an operator with so many clusters.
+/// Runs the benchmark with the given number of clusters.
 pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::Result<()> {
     let mut bench = Bench::new(kubelet, "scale", Scope::All).await?;
     bench.add_bystanders(clusters).await.inspect_err(|_| bench.diagnose())?;
@@ -42,15 +42,15 @@ pub(crate) async fn measure(kubelet: &Arc<Kubelet>, clusters: usize) -> anyhow::
         }
     }
 
-    ensure!(bench.operator.starts.load(Ordering::Relaxed) == 1, "the operator ended meanwhile");
-    let id = bench.operator.id().context("the operator does not run")?;
+    ensure!(bench.operator.starts.load(Ordering::Relaxed) == 1, "the operator restarted");
+    let id = bench.operator.id().context("the operator is not running")?;
     let status = std::fs::read_to_string(format!("/proc/{id}/status"))?;
     let (now, peak) = (mebibytes(&status, "VmRSS:")?, mebibytes(&status, "VmHWM:")?);
     println!("resident memory: {now:.1} MiB, peak {peak:.1} MiB");
     bench.end().await
 }
 
-/// Waits until the operator has stopped writing. If it never does, that is a result.
+/// Waits until the operator stops writing. If it never does, prints that and continues.
 async fn settle(bench: &Bench) {
     if let Err(error) = bench.require_quiet().await {
         println!("{error:#}");
@@ -64,7 +64,7 @@ fn print_times(what: &str, mut times: Vec<Duration>) {
     }
 }
 
-/// A field of `/proc/PID/status`.
+/// Parses a memory field of `/proc/PID/status`, in MiB.
 fn mebibytes(status: &str, field: &str) -> anyhow::Result<f64> {
     let value = status.lines().find_map(|line| line.strip_prefix(field)?.strip_suffix("kB"));
     Ok(value.with_context(|| format!("no {field}"))?.trim().parse::<f64>()? / 1024.0)

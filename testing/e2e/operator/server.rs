@@ -1,5 +1,5 @@
-//! Shell. A server of this test: the process that its pod describes, with loopback addresses and
-//! directories in the place of what a node would give it.
+//! Shell. Runs the container of a storage pod as a local process, with a loopback address and local
+//! directories in place of the pod's IP and volumes.
 
 use std::fs::OpenOptions;
 use std::path::Path;
@@ -21,18 +21,18 @@ use crate::lock;
 use crate::pod::Pod;
 use crate::process::Running;
 
-/// How long a process may take to end by itself; a pod has 60 s for it.
+/// Time allowed for a graceful shutdown. A real pod gets 60 s.
 const ENDS_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_EVERY: Duration = Duration::from_millis(25);
-/// Memory for what is read from disk: there are many servers, and little in them.
+/// A small cache, because the test runs many shards with little data.
 const CACHE_BYTES: &str = "1048576";
-/// Disk space that each server keeps for deletions.
+/// Disk space that each shard reserves for deletions.
 const RESERVE_BYTES: &str = "1048576";
-/// The HTTP port of a server.
+/// The HTTP port of a storage pod.
 const HTTP_PORT: u16 = 6401;
 
-/// Waits for what the pod needs, keeps its process running, tells how it is, and ends it when the
-/// pod is asked to go.
+/// Waits for the pod's Secrets, keeps its process running, reports its readiness, and stops the
+/// process when the pod is deleted.
 pub(crate) async fn run(pod: &mut Pod, claim_uid: &str) -> anyhow::Result<()> {
     let kubelet = pod.kubelet.clone();
     let mounts = kubelet.directory(&format!("pods/{}", pod.uid))?;
@@ -44,10 +44,10 @@ pub(crate) async fn run(pod: &mut Pod, claim_uid: &str) -> anyhow::Result<()> {
     let log = OpenOptions::new().create(true).append(true).open(log)?;
     let mut command = Command::new(&kubelet.binary);
     command.args(arguments(pod, &address, &data, &mounts)).env("NO_COLOR", "1");
-    // It ends with this process.
+    // The process exits when this pipe closes, so it cannot outlive the test.
     command.env("KUBECONFIG", &kubelet.kubeconfig).stdin(Stdio::piped());
     command.stdout(log.try_clone()?).stderr(log);
-    let mut launch = || command.spawn().map(Running).context("cannot start a server");
+    let mut launch = || command.spawn().map(Running).context("cannot start a storage pod");
     let mut server = launch()?;
     let (key, http) = ((pod.namespace.clone(), pod.name.clone()), format!("{address}:{HTTP_PORT}"));
     lock(&kubelet.running).insert(key.clone(), address.clone());
@@ -63,7 +63,7 @@ pub(crate) async fn run(pod: &mut Pod, claim_uid: &str) -> anyhow::Result<()> {
         }
         if !server.is_alive() {
             restarts += 1;
-            println!("{}/{} ended by itself and is restarted", pod.namespace, pod.name);
+            println!("{}/{} exited unexpectedly; restarting it", pod.namespace, pod.name);
             server = launch()?;
         }
         let asked = http::request(&http, "GET", "/readyz", "", b"").await;
@@ -73,11 +73,11 @@ pub(crate) async fn run(pod: &mut Pod, claim_uid: &str) -> anyhow::Result<()> {
             told = Some(now);
         }
     }
-    // Before it ends one is judged whether that may be.
+    // Check that the deletion is safe while the process can still report its state.
     let last = last_state(&http, &token).await;
     kubelet.judge.pod_goes(&pod.latest(), claim_uid, last).await?;
     lock(&kubelet.running).remove(&key);
-    // As a node does: with notice, and without after a while. It may have ended by itself.
+    // Like a kubelet, signal first and kill after the grace period. It may have exited already.
     let _ = send(server.0.id(), Signal::INT);
     let deadline = tokio::time::Instant::now() + ENDS_WITHIN;
     while server.is_alive() && tokio::time::Instant::now() < deadline {
@@ -86,10 +86,10 @@ pub(crate) async fn run(pod: &mut Pod, claim_uid: &str) -> anyhow::Result<()> {
     kubelet.api.delete(&slice, &json!({})).await
 }
 
-/// Publishes the address of a pod to the others, in an EndpointSlice of its own; the path of that.
+/// Publishes a pod's address in its own EndpointSlice, and returns the slice's path.
 ///
-/// Slices of the type IPv4 cannot hold loopback addresses, so the controller of Kubernetes is of no
-/// use here. A dotted address is also a valid domain name, and servers ignore the type.
+/// IPv4 slices cannot hold loopback addresses, so Kubernetes' controller is of no use here. A
+/// dotted address is also a valid domain name, and shards ignore the address type.
 async fn publish(pod: &Pod, address: &str) -> anyhow::Result<String> {
     let service = &pod.object["spec"]["subdomain"];
     let slice = json!({
@@ -102,7 +102,7 @@ async fn publish(pod: &Pod, address: &str) -> anyhow::Result<String> {
     Ok(format!("{slices}/{}", pod.uid))
 }
 
-/// What a server says of itself, if it answers.
+/// Fetches a shard's state. Returns `None` if the shard does not respond with one.
 async fn last_state(address: &str, token: &str) -> Option<LastState> {
     let header = format!("authorization: Bearer {token}\r\n");
     let asked = http::request(address, "GET", "/admin/v1/state", &header, b"").await;
@@ -114,12 +114,11 @@ async fn last_state(address: &str, token: &str) -> Option<LastState> {
     })
 }
 
-/// Waits until the pod's claim has a volume; the UID of the claim. `None` where the pod is asked to
-/// go before.
+/// Waits until the pod's PVC is bound and returns its UID, or `None` if the pod is deleted first.
 pub(crate) async fn claim(pod: &mut Pod) -> anyhow::Result<Option<String>> {
     let volumes = pod.object["spec"]["volumes"].as_array().into_iter().flatten();
     let mut names = volumes.filter_map(|one| one["persistentVolumeClaim"]["claimName"].as_str());
-    let name = names.next().context("a server has a claim")?;
+    let name = names.next().context("the storage pod has no PVC")?;
     let path = within(&pod.namespace, "persistentvolumeclaims", name);
     loop {
         let found = pod.kubelet.api.find(&path).await?;
@@ -133,8 +132,8 @@ pub(crate) async fn claim(pod: &mut Pod) -> anyhow::Result<Option<String>> {
     }
 }
 
-/// Waits until the pod's Secrets are there, and writes them where it will look; the token. `None`
-/// where the pod is asked to go before.
+/// Waits for the pod's Secrets and writes them under `mounts`. Returns the internal token, or
+/// `None` if the pod is deleted first.
 async fn secrets(pod: &mut Pod, mounts: &Path) -> anyhow::Result<Option<String>> {
     let mut token = String::new();
     let volumes = pod.object["spec"]["volumes"].as_array().cloned().unwrap_or_default();
@@ -154,17 +153,17 @@ async fn secrets(pod: &mut Pod, mounts: &Path) -> anyhow::Result<Option<String>>
         std::fs::create_dir_all(&directory)?;
         for item in secret["items"].as_array().into_iter().flatten() {
             let key = text(&item["key"]);
-            let value = BASE64.decode(text(&found["data"][&key])).context("a Secret in base64")?;
+            let value = BASE64.decode(text(&found["data"][&key])).context("invalid base64")?;
             std::fs::write(directory.join(text(&item["path"])), &value)?;
             if key == "token" {
-                token = String::from_utf8(value).context("a token of text")?;
+                token = String::from_utf8(value).context("the token is not UTF-8")?;
             }
         }
     }
     Ok(Some(token))
 }
 
-/// The arguments of the container, with what a node would put into it.
+/// The container's arguments, with the pod name, local address and local paths substituted.
 fn arguments(pod: &Pod, address: &str, data: &Path, mounts: &Path) -> Vec<String> {
     let given = pod.object["spec"]["containers"][0]["args"].as_array().into_iter().flatten();
     let is_given = given.clone().any(|argument| *argument == "--cache-bytes");

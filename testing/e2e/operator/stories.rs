@@ -1,5 +1,5 @@
-//! Shell. What no single field of a specification shows. Each story does something to a cluster of
-//! three servers or to what is around it, which has to be as before at the end.
+//! Shell. Scenarios that go beyond changing one field of the spec. Each disturbs a three-shard
+//! cluster or its environment, and the cluster must end up in its original state.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,12 +11,12 @@ use serde_json::json;
 use crate::api::within;
 use crate::bench::{Bench, CLUSTER};
 
-/// The storage class of all claims.
+/// The API path of the storage class that the cluster's PVCs use.
 const CLASS: &str = "/apis/storage.k8s.io/v1/storageclasses/bench";
 /// How long the operator may take to notice that the API server is silent, or is back.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 
-/// A story.
+/// A scripted scenario of the sweep.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Story {
     MadeAnew,
@@ -25,7 +25,6 @@ pub(crate) enum Story {
     Silence,
 }
 
-/// All of them, by name.
 pub(crate) const STORIES: [(&str, Story); 4] = [
     ("a cluster that is deleted and made anew at once", Story::MadeAnew),
     ("evictions while a server starts, and while one is broken", Story::Evictions),
@@ -43,18 +42,18 @@ impl Bench {
         }
     }
 
-    /// Everything of the old one is still there when the new one is made.
+    /// Recreates the cluster while the objects of the deleted one still exist.
     async fn make_anew(&self) -> anyhow::Result<()> {
         let old = self.resource().await?;
         self.api.delete(&self.path(), &json!({})).await?;
         self.create(CLUSTER, &old["spec"]).await?;
         let uid = self.resource().await?["metadata"]["uid"].clone();
-        ensure!(uid != old["metadata"]["uid"], "the old one is still there");
-        // What is told of it is about it.
+        ensure!(uid != old["metadata"]["uid"], "the old cluster still exists");
+        // The new cluster's status must not describe the old pods.
         self.comes("a status", &self.path(), |new| new["status"]["phase"].is_string()).await?;
         let told = self.resource().await?["status"].clone();
-        ensure!(told["readyReplicas"] != 3, "the status is that of the old one: {told}");
-        // What it owns is its own, and not what the old one left.
+        ensure!(told["readyReplicas"] != 3, "the status describes the old cluster: {told}");
+        // The new cluster must create its own objects instead of reusing the old ones.
         let secret = within(&self.namespace, "secrets", &format!("{CLUSTER}-internal"));
         self.comes("a token of its own", &secret, |secret| {
             secret["metadata"]["ownerReferences"][0]["uid"] == uid
@@ -62,25 +61,25 @@ impl Bench {
         .await
     }
 
-    /// No server may be evicted while one starts. One that is broken may always go.
+    /// No storage pod may be evicted while one is starting. A broken pod may always be evicted.
     async fn try_evictions(&self) -> anyhow::Result<()> {
         let (server, other) = (format!("{CLUSTER}-0"), format!("{CLUSTER}-1"));
         self.tell_pod(&server, false, false).await?;
         self.wait_budget(0, 2).await?;
         for pod in [&server, &other] {
-            ensure!(!self.may_evict(pod).await?, "{pod} may go while {server} starts");
+            ensure!(!self.may_evict(pod).await?, "{pod} is evictable while {server} starts");
         }
         self.tell_pod(&server, true, false).await?;
         self.wait_budget(1, 2).await?;
-        ensure!(self.may_evict(&server).await?, "{server} may not go, and serves nobody");
-        ensure!(!self.may_evict(&other).await?, "{other} may go besides {server}");
+        ensure!(self.may_evict(&server).await?, "{server} is broken but not evictable");
+        ensure!(!self.may_evict(&other).await?, "{other} is evictable while {server} is down");
         self.tell_pod(&server, true, true).await?;
         self.wait_budget(1, 3).await?;
-        ensure!(self.may_evict(&other).await?, "{other} may not go, and all are there");
+        ensure!(self.may_evict(&other).await?, "{other} is not evictable in a healthy cluster");
         Ok(())
     }
 
-    /// Tells of a server's pod whether its probes are answered, in the place of its kubelet.
+    /// Sets the results of a storage pod's startup and readiness probes, in place of its kubelet.
     async fn tell_pod(&self, pod: &str, is_started: bool, is_ready: bool) -> anyhow::Result<()> {
         let path = within(&self.namespace, "pods", pod);
         let mut status = self.api.get(&path).await?["status"].clone();
@@ -98,10 +97,10 @@ impl Bench {
         Ok(())
     }
 
-    /// Waits until so many servers may be away, and Kubernetes has counted those that are ready.
+    /// Waits until the disruption budget has this `maxUnavailable` and this number of healthy pods.
     async fn wait_budget(&self, away: u32, ready: u32) -> anyhow::Result<()> {
         let path = within(&self.namespace, "poddisruptionbudgets", &format!("{CLUSTER}-nodes"));
-        let what = format!("{away} servers may be away, {ready} are ready");
+        let what = format!("{away} pods may be unavailable, {ready} are ready");
         self.comes(&what, &path, |budget| {
             budget["spec"]["maxUnavailable"] == away
                 && budget["status"]["observedGeneration"] == budget["metadata"]["generation"]
@@ -121,33 +120,35 @@ impl Bench {
         self.wait_reason("VolumesCannotGrow").await?;
         let had = self.resource().await?["status"]["volumeSize"].clone();
         self.patch_spec(json!({ "storage": { "size": had } })).await?;
-        // Until it has seen that, it still asks for more.
-        self.comes("the wish is taken back", &self.path(), |cluster| {
+        // The operator keeps requesting the larger size until it observes the reverted spec.
+        self.comes("the reverted size is observed", &self.path(), |cluster| {
             cluster["status"]["observedGeneration"] == cluster["metadata"]["generation"]
         })
         .await?;
         self.api.merge(CLASS, &growing(true)).await.map(drop)
     }
 
-    /// Requests are taken and never answered: that is told, the operator stays, and goes on later.
+    /// While the API server does not respond, the operator must report that it is unready and keep
+    /// running. Afterwards it must resume reconciling.
     async fn fall_silent(&self) -> anyhow::Result<()> {
         let starts = self.operator.starts.load(Ordering::Relaxed);
         self.proxy.silence(true);
         self.patch_spec(json!({ "router": { "replicas": 2 } })).await?;
         let trouble = self.answers("/readyz", 503).await?;
-        ensure!(trouble.contains("nothing has got through"), "it says {trouble}");
-        // It is not to be started again for that.
+        ensure!(trouble.contains("nothing has got through"), "unexpected response: {trouble}");
+        // The liveness probe must pass, because a restart would not help.
         self.answers("/healthz", 200).await?;
         self.proxy.silence(false);
         self.answers("/readyz", 200).await?;
         let routers = within(&self.namespace, "deployments", &format!("{CLUSTER}-router"));
-        self.comes("it goes on", &routers, |routers| routers["spec"]["replicas"] == 2).await?;
+        self.comes("reconciling resumes", &routers, |routers| routers["spec"]["replicas"] == 2)
+            .await?;
         let now = self.operator.starts.load(Ordering::Relaxed);
-        ensure!(now == starts, "it ended meanwhile");
+        ensure!(now == starts, "the operator restarted");
         self.patch_spec(json!({ "router": { "replicas": 1 } })).await
     }
 
-    /// Waits until the operator answers so; what it says.
+    /// Waits until the operator responds to `path` with this status, and returns the body.
     async fn answers(&self, path: &str, status: u16) -> anyhow::Result<String> {
         let ask = || async {
             let answer = http::request(&self.metrics, "GET", path, "", b"").await;

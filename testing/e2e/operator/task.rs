@@ -9,13 +9,13 @@ use crate::bench::{Bench, Seen};
 use crate::fields::Trial;
 use crate::workflow::{Case, Stand};
 
-/// Something to try on a cluster.
+/// A unit of work that runs on one cluster.
 #[derive(Clone, Debug)]
 pub(crate) enum Task {
     Case(Case),
-    /// By its name; it begins and ends with three servers.
+    /// A named trial, which starts and ends with three shards.
     Trial(&'static str, Trial),
-    /// So many restarts of an operator of several clusters.
+    /// This many restarts of an operator that manages several clusters.
     Restarts(usize),
     /// A restart of the operator of a cluster that has settled in this state.
     Settled(Stand),
@@ -47,7 +47,7 @@ impl fmt::Display for Task {
 }
 
 impl Bench {
-    /// Tries something; `references` tell how each change ends where nothing goes wrong.
+    /// Runs a task. `references` holds the result of each workflow without faults.
     pub(crate) async fn try_out(
         &mut self,
         task: &Task,
@@ -59,7 +59,7 @@ impl Bench {
             Task::Settled(at) => return self.restart_settled(*at).await.map(|()| Seen::default()),
             Task::Trial(_, trial) => trial,
         };
-        self.bring(Stand::Servers(3)).await.context("before it")?;
+        self.bring(Stand::Servers(3)).await.context("before the trial")?;
         match trial {
             Trial::Change { out, back, reason } => {
                 self.patch_spec(out.clone()).await?;
@@ -71,13 +71,13 @@ impl Bench {
                     self.settle(stand(servers), None).await?;
                     self.require_quiet().await?;
                 }
-                self.patch_spec(back.clone()).await.context("back")?;
+                self.patch_spec(back.clone()).await.context("reverting")?;
             }
             Trial::Story(story) => self.live_through(*story).await?,
         }
         let expected = references.get("create").map(|created| &created.form);
-        let form = self.settle(Stand::Servers(3), expected).await.context("back")?;
-        self.require_sound().await.context("back")?;
+        let form = self.settle(Stand::Servers(3), expected).await.context("after reverting")?;
+        self.require_sound().await.context("after reverting")?;
         Ok(Seen { form, ..Seen::default() })
     }
 }

@@ -1,4 +1,4 @@
-//! Pure. The changes that a user makes, during which something goes wrong.
+//! Pure. Workflows are the changes to a cluster during which faults are injected.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use e2e::fault::Fault;
 
-/// `replaceAfterSeconds` of the cluster under test: the least that is allowed.
+/// `replaceAfterSeconds` of the cluster under test, set to the allowed minimum.
 pub(crate) const REPLACE_AFTER: Duration = Duration::from_secs(10);
 
-/// A change of a cluster.
+/// A change that takes a cluster from one state to another.
 #[derive(Debug)]
 pub(crate) struct Workflow {
     pub(crate) name: &'static str,
@@ -19,27 +19,27 @@ pub(crate) struct Workflow {
 }
 
 impl Workflow {
-    /// Whether the cluster has three replicas before or after it.
+    /// Whether the cluster is replicated before or after the change.
     pub(crate) const fn is_replicated(&self) -> bool {
         matches!((self.from, self.to), (Stand::Replicated(_), _) | (_, Stand::Replicated(_)))
     }
 }
 
-/// In what state a cluster is between two changes.
+/// The state of a cluster between two changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stand {
-    /// There never was one.
+    /// The cluster has never existed.
     Nothing,
-    /// It serves, with so many servers.
+    /// The cluster is serving, with this many unreplicated shards.
     Servers(u32),
-    /// The same with three replicas of each shard.
+    /// The cluster is serving, with this many shards of three replicas each.
     Replicated(u32),
-    /// It was deleted, and its volumes are there.
+    /// The cluster was deleted, and its volumes were retained.
     Deleted,
 }
 
 impl Stand {
-    /// The number of servers and the replication factor, if there is a cluster.
+    /// The number of shards and the replication factor, if the cluster exists.
     pub(crate) const fn size(self) -> Option<(u32, u32)> {
         match self {
             Self::Servers(servers) => Some((servers, 1)),
@@ -48,8 +48,8 @@ impl Stand {
         }
     }
 
-    /// The next state on the way to `goal`. Only the number of servers changes in a step, unless
-    /// that is three.
+    /// The next state on the way to `goal`. Steps other than scaling go through a cluster of three
+    /// shards.
     pub(crate) const fn towards(self, goal: Self) -> Self {
         match (self, goal) {
             (Self::Servers(_), Self::Servers(_)) | (Self::Replicated(_), Self::Replicated(_)) => {
@@ -69,23 +69,23 @@ impl Stand {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Change {
     Create,
-    /// To so many servers, and before that is done to so many.
+    /// Scales to each shard count in turn, without waiting for the previous change to finish.
     Scale(&'static [u32]),
-    /// To the number of servers and the replication factor at which the workflow ends.
+    /// Sets the shard count and replication factor of the workflow's final state.
     Resize,
     Image,
     Storage,
     Delete,
-    /// The claim of a running server is deleted.
+    /// The PVC of a running storage pod is deleted.
     DeleteClaim,
-    /// The node of a server and of its volume stops for good.
+    /// The node that holds a storage pod and its volume fails permanently.
     LoseNode,
 }
 
 /// The smallest cluster with three replicas.
 const REPLICATED: Stand = Stand::Replicated(3);
 
-/// Each begins where one before it can end.
+/// All workflows. Each starts with no cluster, or from the final state of an earlier one.
 pub(crate) static WORKFLOWS: [Workflow; 17] = [
     workflow("create", Stand::Nothing, Stand::Servers(3), Change::Create),
     workflow("3-to-5", Stand::Servers(3), Stand::Servers(5), Change::Scale(&[5])),
@@ -95,7 +95,7 @@ pub(crate) static WORKFLOWS: [Workflow; 17] = [
     workflow("image-roll", Stand::Servers(3), Stand::Servers(3), Change::Image),
     workflow("storage-grows", Stand::Servers(3), Stand::Servers(3), Change::Storage),
     workflow("delete", Stand::Servers(3), Stand::Deleted, Change::Delete),
-    // Under the same name, with the volumes that were kept.
+    // Uses the same name and the retained volumes.
     workflow("recreate", Stand::Deleted, Stand::Servers(3), Change::Create),
     workflow("replicated-create", Stand::Nothing, REPLICATED, Change::Create),
     workflow("copies-1-to-3", Stand::Servers(3), REPLICATED, Change::Resize),
@@ -111,7 +111,7 @@ const fn workflow(name: &'static str, from: Stand, to: Stand, change: Change) ->
     Workflow { name, from, to, change }
 }
 
-/// One change, and what goes wrong in it.
+/// A workflow, and the fault to inject into it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Case {
     pub(crate) workflow: &'static Workflow,
@@ -132,7 +132,7 @@ impl FromStr for Case {
         let (name, fault) = text.split_once('/').unwrap_or((text, "none"));
         let workflow = WORKFLOWS.iter().find(|one| one.name == name).ok_or_else(|| {
             let names: Vec<&str> = WORKFLOWS.iter().map(|one| one.name).collect();
-            format!("{name:?} is none of {}", names.join(", "))
+            format!("unknown workflow {name:?}; expected one of {}", names.join(", "))
         })?;
         let fault = if fault == "none" { None } else { Some(fault.parse()?) };
         Ok(Self { workflow, fault })

@@ -1,5 +1,5 @@
-//! Pure. Requests of a coordinator to a node, one a line, as JSON. Whatever they say, the node's
-//! decisions keep the invariants and are written so that they are read alike.
+//! Pure. Fuzzes a shard's administration API with one JSON request per line. After any sequence of
+//! requests, the shard's decisions must satisfy the invariants and survive a JSON round trip.
 
 use handoff::invariants::{epoch_monotone, one_handoff};
 use handoff::{
@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use shard_api::{Change, Request};
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
-/// Each request costs a copy of all decisions.
+/// Limits the run time, because each request clones all decisions.
 const MAX_REQUESTS: usize = 64;
 
 pub(crate) fn requests(input: &[u8]) {
@@ -30,14 +30,15 @@ pub(crate) fn requests(input: &[u8]) {
     }
     node.take_changed();
     let json = serde_json::to_vec(&node).expect("decisions are JSON");
-    let mut again: Decisions = serde_json::from_slice(&json).expect("what was written is read");
+    let mut again: Decisions =
+        serde_json::from_slice(&json).expect("serialized decisions can be parsed");
     again.take_changed();
     assert_eq!(again, node);
 }
 
-/// `None` where it is no request.
+/// Applies one line of input. Returns `None` if the line is neither a request nor an event.
 fn line(node: &mut Decisions, line: &[u8]) -> Option<Result<(), Refusal>> {
-    // What happens to the handoffs that are open, by the numbers of an event.
+    // `event N` applies the Nth event of the state machine to the last handoff.
     if let Some(number) = line.strip_prefix(b"event ") {
         return read(number).map(|number| event(node, number));
     }

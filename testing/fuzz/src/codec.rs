@@ -1,11 +1,11 @@
-//! Pure. RESP: any bytes, in any pieces.
+//! Pure. Fuzzes the RESP decoders and encoders with arbitrary bytes, split into arbitrary chunks.
 
 use bytes::{Bytes, BytesMut};
 use resp::{
     Command, CommandDecoder, Decoded, Limits, Protocol, ProtocolError, ReplyDecoder, Value,
 };
 
-/// Small enough for a short input to pass each bound.
+/// Small enough for a short input to exceed each limit.
 const LIMITS: Limits = Limits {
     max_args: 8,
     max_bulk_bytes: 16,
@@ -15,7 +15,7 @@ const LIMITS: Limits = Limits {
     max_reply_bytes: 64,
 };
 
-/// Any bytes as a pipeline of commands: no panic, and each command is exactly its frame.
+/// Decodes the input as a pipeline. Each command must re-encode to exactly its own frame.
 pub(crate) fn command_decode(stream: &[u8]) {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(stream);
@@ -32,7 +32,7 @@ pub(crate) fn command_decode(stream: &[u8]) {
     }
 }
 
-/// A frame decodes to the same command where it stands alone.
+/// Checks that the command's frame also decodes to that command outside the pipeline.
 fn check_alone(command: &Command) {
     let mut decoder = CommandDecoder::new(Limits::default());
     let mut buffer = BytesMut::from(command.raw().as_ref());
@@ -40,13 +40,14 @@ fn check_alone(command: &Command) {
     assert!(buffer.is_empty());
 }
 
-/// A stream of commands in pieces gives what the whole gives, errors and refusals included.
-/// The input's first four bytes are the sizes of the pieces, used in turn.
+/// Checks that decoding commands in chunks gives the same results and errors as decoding them at
+/// once. The first four bytes of the input are the chunk sizes, used in rotation.
 pub(crate) fn command_split(input: &[u8]) {
     let Some((sizes, stream)) = input.split_at_checked(4) else { return };
     let decode = |pieces: &mut dyn Iterator<Item = &[u8]>| {
         let mut decoder = CommandDecoder::new(LIMITS);
-        // A header may go a little past the frame's bound before it is refused.
+        // The buffer may exceed the command size limit by one header before the command is
+        // rejected.
         decode_all(pieces, LIMITS.max_command_bytes + 32, |buffer| decoder.decode(buffer))
     };
     let whole = decode(&mut [stream].into_iter());
@@ -60,8 +61,8 @@ pub(crate) fn command_split(input: &[u8]) {
     assert_eq!(decode(&mut pieces), whole);
 }
 
-/// Any bytes as a pipeline of replies: no panic; in pieces as in one; each frame is one value.
-/// The input's first byte is the size of the pieces.
+/// Checks that decoding replies in chunks gives the same frames as decoding them at once, and that
+/// each frame is one value. The first byte of the input sets the chunk size.
 pub(crate) fn reply_decode(input: &[u8]) {
     let Some((size, stream)) = input.split_first() else { return };
     let decode = |pieces: &mut dyn Iterator<Item = &[u8]>| {
@@ -79,8 +80,7 @@ pub(crate) fn reply_decode(input: &[u8]) {
     }
 }
 
-/// Everything that is found in the pieces, up to the first error; bytes that are kept for what is
-/// not whole yet are bounded.
+/// Decodes the chunks up to the first error, and checks the size of the undecoded remainder.
 fn decode_all<T>(
     pieces: &mut dyn Iterator<Item = &[u8]>,
     max_kept_bytes: usize,
@@ -96,17 +96,17 @@ fn decode_all<T>(
                 Err(error) => return (decoded, Some(error)),
             }
         }
-        assert!(buffer.len() <= max_kept_bytes, "what is kept is bounded");
+        assert!(buffer.len() <= max_kept_bytes, "the decoder buffers too many bytes");
     }
     (decoded, None)
 }
 
-/// What parses as a value can be written again: RESP3 keeps it, RESP2 is still one reply.
+/// Checks that a parsed value round-trips in RESP3, and encodes to exactly one reply in RESP2 too.
 pub(crate) fn value_roundtrip(frame: &[u8]) {
     let Ok(value) = Value::parse(&Bytes::copy_from_slice(frame)) else { return };
     let written = write(&value, Protocol::Resp3);
-    let again = Value::parse(&written).expect("what was written parses");
-    // The bytes are compared: a NaN is not equal to itself, and the nulls of RESP2 become one.
+    let again = Value::parse(&written).expect("an encoded value can be parsed");
+    // Compare bytes, because NaN is not equal to itself and RESP3 merges the two nulls of RESP2.
     assert_eq!(write(&again, Protocol::Resp3), written);
     for protocol in [Protocol::Resp2, Protocol::Resp3] {
         let written = write(&value, protocol);

@@ -1,5 +1,5 @@
-//! Pure. What holds for any bytes at all, as functions that panic where it does not. The corpus of
-//! each is in `corpus/`: the tests go through it, and `cargo xtask fuzz` goes on from it.
+//! Pure. Fuzz targets: functions that take arbitrary bytes and panic if a property is violated.
+//! Each has a corpus in `corpus/`, which the tests replay and `cargo xtask fuzz` uses as its seed.
 
 mod administration;
 mod codec;
@@ -8,10 +8,10 @@ mod documents;
 mod renames;
 mod scripts;
 
-/// A target: its name, which is that of its corpus, and what it asks.
+/// The name of a fuzz target, which also names its corpus directory, and its entry point.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// Every target.
+/// All fuzz targets.
 pub const TARGETS: [Target; 19] = [
     ("administration", administration::requests),
     ("command_decode", codec::command_decode),

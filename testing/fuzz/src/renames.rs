@@ -1,9 +1,9 @@
-//! Pure. The requests and the stored intents of a RENAME between shards.
+//! Pure. Fuzzes the encoding of the requests and stored intents of a RENAME between shards.
 
 use renaming::{Intents, Request};
 use resp::Command;
 
-/// What is read is written so that it is read alike.
+/// Checks that any intents or request that decode also survive a round trip.
 pub(crate) fn forms(bytes: &[u8]) {
     if let Some(intents) = Intents::decode(bytes) {
         assert_eq!(Intents::decode(&intents.encode()), Some(intents));

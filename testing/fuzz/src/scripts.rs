@@ -1,4 +1,5 @@
-//! Pure. What clients hand to scripts, and transactions on their way to a server.
+//! Pure. Fuzzes the data that clients pass to scripts, and the transactions that routers send to
+//! shards.
 
 use std::cell::RefCell;
 
@@ -8,13 +9,13 @@ use resp::{Command, CommandDecoder, Decoded, Limits};
 use scripting::{Host, Script, Scripts};
 use shard_api::router_protocol::{exec, parse_exec};
 
-/// Has the libraries read the bytes; the first line as a format or a pattern for the rest.
+/// Passes the input to each Lua library, with its first line as the format or pattern for the rest.
 const READERS: &str = "local all = ARGV[1] pcall(cmsgpack.unpack, all) pcall(cjson.decode, all) \
     local format, rest = string.match(all, '^([^\\n]*)\\n(.*)$') if format then \
     pcall(struct.unpack, format, rest) pcall(struct.pack, format, 1, rest, -2, rest) \
     pcall(string.find, rest, format) pcall(string.gsub, rest, format, format) end return 1";
 
-/// There are no keys.
+/// A script host without keys: every command returns null.
 struct Nobody;
 
 impl Host for Nobody {
@@ -27,7 +28,7 @@ thread_local! {
     static SCRIPTS: RefCell<Option<Scripts>> = const { RefCell::new(None) };
 }
 
-/// Whatever data a script reads, the script goes on.
+/// Checks that no input makes a library abort the script, except by exceeding a limit.
 pub(crate) fn data(bytes: &[u8]) {
     SCRIPTS.with_borrow_mut(|scripts| {
         let scripts = scripts.get_or_insert_with(|| Scripts::new().expect("an interpreter"));
@@ -39,12 +40,12 @@ pub(crate) fn data(bytes: &[u8]) {
     });
 }
 
-/// A transaction that was read is written alike.
+/// Checks that any transaction that parses also survives a round trip.
 pub(crate) fn transaction(bytes: &[u8]) {
     let decoded = CommandDecoder::new(Limits::default()).decode(&mut BytesMut::from(bytes));
     let Ok(Some(Decoded::Command(command))) = decoded else { return };
     let Some(read) = parse_exec(&command) else { return };
-    let again = parse_exec(&exec(&read)).expect("it is one");
+    let again = parse_exec(&exec(&read)).expect("an encoded transaction can be parsed");
     assert_eq!(again.watched, read.watched);
     let words = |commands: &[Command]| -> Vec<Vec<Vec<u8>>> {
         commands.iter().map(|command| command.args().map(<[u8]>::to_vec).collect()).collect()

@@ -1,5 +1,5 @@
-//! Every input that is kept, those of former failures among them, with every target: quickly, and
-//! without libFuzzer.
+//! Replays each target's corpus, which includes the inputs of past failures, and mutations of it.
+//! These tests are fast and do not need libFuzzer.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -8,19 +8,18 @@ use judge::random::Random;
 
 use crate::TARGETS;
 
-/// How many changed inputs each target gets.
+/// Number of mutated inputs per target.
 const CHANGED: u32 = 10_000;
 
 const CORPORA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/corpus");
 
-/// The names in a directory.
 fn names(directory: &str) -> BTreeSet<String> {
     let entries = fs::read_dir(directory).expect(directory);
     entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()
 }
 
 #[test]
-fn every_target_has_a_corpus_and_holds_on_all_of_it() {
+fn every_target_has_a_corpus_and_passes_on_it() {
     assert_eq!(names(CORPORA), TARGETS.map(|(name, _)| name.to_owned()).into());
     for (name, target) in TARGETS {
         let directory = format!("{CORPORA}/{name}");
@@ -30,14 +29,14 @@ fn every_target_has_a_corpus_and_holds_on_all_of_it() {
             println!("{name}/{input}");
             let input = fs::read(format!("{directory}/{input}")).unwrap();
             target(&input);
-            // Cut short anywhere, which is what a torn write or a lost connection leaves.
+            // Also try truncated input, as left by a torn write or a lost connection.
             (0..input.len().min(256)).for_each(|end| target(&input[..end]));
         }
     }
 }
 
 #[test]
-fn every_target_holds_on_changed_inputs() {
+fn every_target_passes_on_mutated_inputs() {
     for (name, target) in TARGETS {
         let directory = format!("{CORPORA}/{name}");
         let inputs: Vec<Vec<u8>> = names(&directory)
@@ -48,14 +47,14 @@ fn every_target_holds_on_changed_inputs() {
         for _ in 0..CHANGED {
             let mut input = random.one_of(&inputs).clone();
             (0..=random.below(4)).for_each(|_| change(&mut input, &inputs, &mut random));
-            // Shown where the target fails.
+            // The test harness shows this output if the target panics.
             println!("{name}: {}", input.escape_ascii());
             target(&input);
         }
     }
 }
 
-/// Another byte, one more, one less, or a piece of another input.
+/// Replaces, removes or inserts one byte, or splices in part of another input.
 fn change(input: &mut Vec<u8>, others: &[Vec<u8>], random: &mut Random) {
     let place = |random: &mut Random, length: usize| {
         random.below(u32::try_from(length).unwrap_or(u32::MAX)) as usize

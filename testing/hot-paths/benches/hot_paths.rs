@@ -1,5 +1,5 @@
-//! Shell. The time that each hot path takes on this machine: `cargo bench -p hot-paths`, and after
-//! `--` a part of the names.
+//! Shell. Times each hot path. Run `cargo bench -p hot-paths`, and add `-- FILTER` to select cases
+//! by name.
 
 use divan::Bencher;
 use hot_paths::{Case, cases};

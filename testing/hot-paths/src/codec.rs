@@ -1,4 +1,5 @@
-//! Pure. The codec: commands and replies out of a read buffer, replies into a write buffer.
+//! Pure. Benchmarks of the RESP codec: decoding from a read buffer and encoding into a write
+//! buffer.
 
 use std::hint::black_box;
 
@@ -10,7 +11,7 @@ use resp::{Command, CommandDecoder, Decoded, Limits, Protocol, ReplyDecoder, Val
 use crate::inputs::{self, VALUE, each};
 use crate::{Case, Operation};
 
-/// Room for the next read, as servers and routers make it.
+/// Bytes reserved before each read, as in shards and routers.
 const ROOM: usize = 16 * 1024;
 
 pub(crate) const CASES: &[Case] = &[
@@ -38,12 +39,12 @@ pub(crate) const CASES: &[Case] = &[
     }),
 ];
 
-/// As a client reads it.
+/// A bulk reply as a client parses it.
 fn bulk() -> Value {
     Value::Bulk(Some(VALUE.to_vec().into()))
 }
 
-/// As a server writes it.
+/// A bulk reply as a shard builds it.
 fn reply() -> Reply {
     Reply::Bulk(VALUE.to_vec().into())
 }

@@ -1,4 +1,4 @@
-//! Pure. The inputs that the cases share.
+//! Pure. Inputs shared by the benchmark cases.
 
 use std::hint::black_box;
 
@@ -8,15 +8,15 @@ use ring::{Placement, RingDocument};
 
 use crate::Operation;
 
-/// After so many operations the keys of a case repeat.
+/// Number of operations after which the keys of a case repeat.
 pub(crate) const N_INPUTS: u32 = 256;
-/// How long the values of most cases are.
+/// The value that most cases store.
 pub(crate) const VALUE: [u8; 100] = [b'v'; 100];
 
 const RELEASE: &str = "if redis.call('get', KEYS[1]) == ARGV[1] then \
     return redis.call('del', KEYS[1]) else return 0 end";
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
-/// As many as a server has by default.
+/// The default number of tokens per shard.
 const VIRTUAL_NODES: u16 = 100;
 
 /// A key of 16 bytes.
@@ -24,12 +24,11 @@ pub(crate) fn key(number: u32) -> String {
     format!("user:{number:011}")
 }
 
-/// The keys of a case.
 pub(crate) fn keys() -> Vec<String> {
     (0..N_INPUTS).map(key).collect()
 }
 
-/// The bytes of these commands, one after the other.
+/// Concatenates the frames of the commands.
 pub(crate) fn pipeline(commands: impl IntoIterator<Item = Command>) -> Vec<u8> {
     let mut frames = BytesMut::new();
     commands.into_iter().for_each(|command| frames.put_slice(command.raw()));
@@ -44,12 +43,12 @@ pub(crate) fn set(number: u32) -> Command {
     Command::new(&[b"SET", key(number).as_bytes(), &VALUE])
 }
 
-/// The release of a lock that somebody else has by now.
+/// A script call that tries to release a lock which now has another holder.
 pub(crate) fn release(number: u32) -> Command {
     Command::new(&["EVAL", RELEASE, "1", &key(number), "token"])
 }
 
-/// MULTI, SET, GET and EXEC, on keys of one tag.
+/// MULTI, SET, GET and EXEC, on keys that share a hash tag.
 pub(crate) fn transaction(number: u32) -> [Command; 4] {
     let copy = format!("{{{}}}:copy", key(number));
     let set = Command::new(&[b"SET", copy.as_bytes(), &VALUE]);
@@ -61,7 +60,7 @@ pub(crate) fn mget(n_keys: u32) -> Command {
     Command::new(&std::iter::once("MGET".to_owned()).chain(keys).collect::<Vec<_>>())
 }
 
-/// A ring of so many servers, which joined one after the other.
+/// The document of a ring whose shards joined one at a time.
 pub(crate) fn document(n_servers: u128) -> RingDocument {
     let members: Vec<(String, String)> =
         (0..n_servers).map(|n| (format!("kv-{n}"), format!("{n:032x}"))).collect();
@@ -70,7 +69,7 @@ pub(crate) fn document(n_servers: u128) -> RingDocument {
         .expect("these members make a ring")
 }
 
-/// Does the same with the next element each time, and with the first one after the last.
+/// Returns an operation that processes the next item on each call, cycling through `items`.
 pub(crate) fn each<T: 'static>(
     items: impl IntoIterator<Item = T>,
     mut operation: impl FnMut(&T) + 'static,

@@ -1,8 +1,8 @@
-//! Pure. What is done for every command, as named cases: `benches/` times them, `cargo xtask
-//! instructions` counts their instructions and holds them against `budgets.json`.
+//! Pure. Microbenchmarks of the code that runs for every command. `benches/` times them, and `cargo
+//! xtask instructions` compares their instruction counts with `budgets.json`.
 //!
-//! A case does the same work each time: no clock, no randomness, inputs that are written here. It
-//! asserts what comes of it, so that no error path is taken for a fast one.
+//! Each case is deterministic: it uses fixed inputs, and no clock or randomness. It also asserts
+//! its result, so that an error path cannot be mistaken for a speedup.
 
 mod codec;
 mod inputs;
@@ -12,27 +12,27 @@ mod routers;
 
 use std::fmt;
 
-/// What is measured: one call is one operation.
+/// The code being measured. Each call performs one operation.
 pub type Operation = Box<dyn FnMut()>;
 
-/// One hot path.
+/// A benchmark of one hot path.
 #[derive(Clone, Copy, Debug)]
 pub struct Case {
-    /// The crate and what it does there.
+    /// The component and the operation, such as `resp/decode GET`.
     pub name: &'static str,
-    /// How many operations are counted; a multiple of those after which the inputs repeat.
+    /// Number of operations to count. A multiple of the period with which the inputs repeat.
     pub n_operations: u32,
-    /// Makes everything that the operation needs, which is not measured.
+    /// Sets up the operation. The setup is not measured.
     pub prepare: fn() -> Operation,
 }
 
 impl Case {
-    /// A path of some thousand instructions at most.
+    /// A case that takes at most a few thousand instructions per operation.
     const fn short(name: &'static str, prepare: fn() -> Operation) -> Self {
         Self { name, n_operations: 4 * inputs::N_INPUTS, prepare }
     }
 
-    /// A path of more.
+    /// A more expensive case, which runs fewer operations.
     const fn long(name: &'static str, prepare: fn() -> Operation) -> Self {
         Self { name, n_operations: 16, prepare }
     }
@@ -44,7 +44,7 @@ impl fmt::Display for Case {
     }
 }
 
-/// Every case, in the order of its crate.
+/// Returns all cases, grouped by component.
 pub fn cases() -> impl Iterator<Item = Case> {
     let crates = [codec::CASES, rings::CASES, nodes::CASES, routers::CASES];
     crates.into_iter().flatten().copied()
@@ -55,7 +55,7 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn every_case_has_a_name_of_its_own_and_does_what_it_says() {
+    fn every_case_has_a_unique_name_and_passes_its_assertions() {
         let mut names = BTreeSet::new();
         for case in super::cases() {
             assert!(names.insert(case.name), "{case}");

@@ -1,13 +1,13 @@
-//! Shell. Runs one case, for whoever counts its instructions: `hot-paths CASE N`. Lists all of them
-//! without arguments.
+//! Shell. `hot-paths CASE N` runs N operations of one case, so that callgrind can count their
+//! instructions. Without arguments it lists the cases.
 
 fn main() {
     let words: Vec<String> = std::env::args().skip(1).collect();
     let [name, n_operations] = words.as_slice() else {
         return hot_paths::cases().for_each(|case| println!("{}\t{case}", case.n_operations));
     };
-    let case = hot_paths::cases().find(|case| case.name == name).expect("a case has that name");
-    let n_operations: u32 = n_operations.parse().expect("the second word is a number");
+    let case = hot_paths::cases().find(|case| case.name == name).expect("unknown case");
+    let n_operations: u32 = n_operations.parse().expect("N must be a number");
     let mut operation = (case.prepare)();
     for _ in 0..n_operations {
         operation();

@@ -1,5 +1,5 @@
-//! Shell. A server: its commands on an engine in memory, and the forms of records on disk and in
-//! the streams of handoffs. The clock of each node has a file, which is written while it is made.
+//! Shell. Benchmarks of a shard: commands on an in-memory engine, and the encodings of records on
+//! disk and in handoff streams. The only I/O is the shard's clock file, written during setup.
 
 use std::hint::black_box;
 
@@ -14,7 +14,7 @@ use tempfile::TempDir;
 use crate::inputs::{self, N_INPUTS, VALUE, each};
 use crate::{Case, Operation};
 
-/// Records of one frame.
+/// Number of records per handoff frame.
 const N_RECORDS: u32 = 100;
 
 pub(crate) const CASES: &[Case] = &[
@@ -43,16 +43,16 @@ pub(crate) const CASES: &[Case] = &[
     }),
 ];
 
-/// With a value for each key, committed.
+/// A shard with a committed value for each key.
 fn node() -> Node {
-    let directory = TempDir::new().expect("there is a directory for temporary files");
+    let directory = TempDir::new().expect("cannot create a temporary directory");
     let mut node = Node::new(directory.path());
     set_all(&mut node);
     node.seal();
     node
 }
 
-/// The same, with another value for each key that is not committed.
+/// A shard with both a committed and an uncommitted value for each key.
 fn pending() -> Node {
     let mut node = node();
     set_all(&mut node);
@@ -92,7 +92,7 @@ fn record() -> Record {
     }
 }
 
-/// So short that taking one of several inputs would count.
+/// Uses a single input, because cycling through several would distort such a small count.
 fn decode_record() -> Operation {
     let encoded = record().encode();
     Box::new(move || assert!(black_box(Record::decode(black_box(&encoded).clone())).is_ok()))
@@ -100,7 +100,7 @@ fn decode_record() -> Operation {
 
 fn chunk() -> Chunk {
     let encoded = record().encode();
-    // Each record of its own, as a scan finds them.
+    // Allocate each record separately, as a scan does.
     let copy = || Bytes::copy_from_slice(&encoded);
     let records = (0..N_RECORDS).map(|n| (RecordKey::new(inputs::key(n).as_bytes()), copy()));
     Chunk::new(records.collect())

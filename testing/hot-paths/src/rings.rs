@@ -1,4 +1,4 @@
-//! Pure. The ring: points of keys, their owners, and what a change of the ring moves.
+//! Pure. Benchmarks of the hash ring: hashing keys, finding their owners, and comparing two rings.
 
 use std::hint::black_box;
 
@@ -36,7 +36,7 @@ fn owner(n_servers: u128) -> Operation {
     each(points(), move |point| _ = black_box(ring.owner_index(*point)))
 }
 
-/// As a server finds out whether a key is its own.
+/// The lookup that a shard does to check whether it owns a key.
 fn range(n_servers: u128) -> Operation {
     let ranges = ring_of(n_servers).assignment().ranges_where(|owner| owner == "kv-0");
     each(points(), move |point| _ = black_box(ranges.range_of(*point)))

@@ -1,5 +1,5 @@
-//! Shell. A router: its way from the bytes of a client to the bytes of the answer, without sockets.
-//! It takes the time once, while it is made.
+//! Shell. Benchmarks of a router's path from request bytes to reply bytes, without sockets. The
+//! router reads the clock once, during setup.
 
 use resp::{Command, Value};
 use router::hot_paths::{Relay, Round};
@@ -31,7 +31,7 @@ fn find() -> Operation {
     each((0..N_INPUTS).map(inputs::get), move |get| assert!(relay.server_of(get).is_some()))
 }
 
-/// Each time the next so many commands, at once.
+/// Each operation relays the next batch of commands as one pipeline.
 fn relay(commands: impl IntoIterator<Item = Command>, at_once: usize) -> Operation {
     let commands: Vec<Command> = commands.into_iter().collect();
     let mut relay = relay_of();
@@ -42,7 +42,7 @@ fn relay(commands: impl IntoIterator<Item = Command>, at_once: usize) -> Operati
     each(rounds, move |round| assert!(relay.run(round)))
 }
 
-/// What a server says that has everything.
+/// The reply of a shard on which every key exists.
 fn answer(command: &Command) -> Value {
     let value = || Value::Bulk(Some(VALUE.to_vec().into()));
     match command.name() {

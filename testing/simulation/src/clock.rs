@@ -1,11 +1,10 @@
-//! Shell. The wall clock of a simulated host, which may differ from the others'.
+//! Shell. The wall clock of a simulated host, which may be skewed relative to the other hosts.
 
 use std::net::IpAddr;
 use std::time::Duration;
 
 use shell::clock::{Clock, SystemClock};
 
-/// The wall clock of one host.
 pub(crate) struct HostClock {
     host: IpAddr,
     clock: SystemClock,

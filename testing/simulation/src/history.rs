@@ -1,4 +1,4 @@
-//! Pure. What the clients did and saw, in the order in which the simulation ran it.
+//! Pure. Records the clients' operations and their results in execution order, and checks them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,10 +7,10 @@ use judge::key_group::KeyGroups;
 use judge::register::{self, Action, NIL, Operation, Value};
 use ring::{HashTags, KeyHash, RangeSet};
 
-/// A history of registers, of keys that were deleted, of counters, and of groups of keys.
+/// The history of operations on registers, deleted keys, expiring keys, counters and key groups.
 #[derive(Debug, Default)]
 pub(crate) struct History {
-    /// Grows with each call and each answer.
+    /// A logical clock that advances with each call and each reply.
     time: u64,
     last_value: Value,
     registers: BTreeMap<String, Vec<Operation>>,
@@ -26,19 +26,19 @@ pub(crate) struct History {
 }
 
 impl History {
-    /// The present, after all that was noted before.
+    /// Advances the logical clock and returns the new time.
     pub(crate) fn tick(&mut self) -> u64 {
         self.time += 1;
         self.time
     }
 
-    /// A value that was never written.
+    /// Returns a value that has never been written.
     pub(crate) fn new_value(&mut self) -> Value {
         self.last_value += 1;
         NIL + self.last_value
     }
 
-    /// Notes an operation on a register that was called at `called` and is answered now.
+    /// Records a register operation that started at `called` and completes now.
     pub(crate) fn note(&mut self, key: &str, action: Action, called: u64) {
         let now = self.tick();
         let answered = if matches!(action, Action::Uncertain(_)) { u64::MAX } else { now };
@@ -47,25 +47,26 @@ impl History {
         self.n_operations += 1;
     }
 
-    /// Notes that a key was deleted for good.
+    /// Records that a key was deleted and will not be written again.
     pub(crate) fn note_deleted(&mut self, key: &str) {
         self.deleted.insert(key.to_owned());
         self.n_operations += 1;
     }
 
-    /// Notes a key that expires soon, or long after the end.
+    /// Records a key with a TTL. If `is_soon`, it expires before the final reads, otherwise long
+    /// after.
     pub(crate) fn note_expiry(&mut self, key: &str, is_soon: bool) {
         let keys = if is_soon { &mut self.expiring } else { &mut self.lasting };
         keys.insert(key.to_owned());
         self.n_operations += 1;
     }
 
-    /// Keys that are to have expired at the end, and keys that are not.
+    /// Returns all keys that were written with a TTL.
     pub(crate) fn with_expiry(&self) -> Vec<String> {
         self.expiring.iter().chain(&self.lasting).cloned().collect()
     }
 
-    /// Notes what is left of the life of such a key, at the very end: nothing where it is absent.
+    /// Checks a key's remaining TTL in the final reads. `None` means that the key does not exist.
     pub(crate) fn note_life(&mut self, key: &str, left_ms: Option<i64>) {
         self.n_operations += 1;
         let is_right = match left_ms {
@@ -77,45 +78,42 @@ impl History {
         }
     }
 
-    /// What was on these ranges is lost with a volume, and nothing is claimed about it any more.
+    /// Records that these ranges were lost with a volume, which exempts their keys from all checks.
     pub(crate) fn note_lost(&mut self, ranges: &RangeSet) {
-        // Nobody else increments a counter meanwhile, so it can be judged before the end.
+        // Each counter has a single writer, so it can be checked before the run ends.
         self.violations.extend(self.wrong_counters());
         self.lost = self.lost.union(ranges);
     }
 
-    /// By either place, as it may have been on the way to the slot of its hash tag.
+    /// Checks both of the key's points, because it may have been moving to its hash tag's slot.
     fn is_lost(&self, key: &str) -> bool {
         let places = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 0 }.point(key.as_bytes()));
         places.into_iter().any(|point| self.lost.contains(point))
     }
 
-    /// Keys that were deleted for good.
     pub(crate) fn deleted(&self) -> Vec<String> {
         self.deleted.iter().cloned().collect()
     }
 
-    /// Keys of registers.
     pub(crate) fn registers(&self) -> Vec<String> {
         self.registers.keys().cloned().collect()
     }
 
-    /// Keys of counters.
     pub(crate) fn counters(&self) -> Vec<String> {
         self.counters.keys().cloned().collect()
     }
 
-    /// Notes a read of a key that may be one of those.
+    /// Records an existence check. It is a violation if a deleted key exists.
     pub(crate) fn note_absent(&mut self, key: &str, is_absent: bool) {
         self.n_operations += 1;
         if !is_absent && self.deleted.contains(key) && !self.is_lost(key) {
-            self.violations.push(format!("NoResurrection: {key} was deleted and is back"));
+            self.violations.push(format!("NoResurrection: {key} exists after its deletion"));
         }
     }
 
-    /// Notes an increment by the one client that owns the counter, or a read, that was called at
-    /// `called` and is answered now.
+    /// Records a read of a counter, or an increment by the client that owns it. The operation
+    /// started at `called` and completes now.
     pub(crate) fn note_counter(
         &mut self,
         key: &str,
@@ -136,7 +134,7 @@ impl History {
         wrong.collect()
     }
 
-    /// Everything that cannot be.
+    /// Checks the history and returns all violations.
     pub(crate) fn violations(&self) -> Vec<String> {
         let judged = self.registers.iter().filter(|(key, _)| !self.is_lost(key));
         let judged = judged.filter_map(|(key, operations)| {
@@ -153,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_deleted_stays_deleted() {
+    fn a_deleted_key_must_not_reappear() {
         let mut history = History::default();
         history.note_absent("d", false);
         history.note_deleted("d");

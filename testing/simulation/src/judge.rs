@@ -1,4 +1,4 @@
-//! Shell. Looks at disks and running servers, and asks the named predicates.
+//! Shell. Checks the protocol's invariants against the simulated disks and the running shards.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use ring::{HashTags, RangeSet, Ring};
 
 use crate::stage::Stage;
 
-/// OneOwner, of what the running servers serve at this instant.
+/// Checks OneOwner: no two running shards serve the same range at this instant.
 pub(crate) fn one_owner(stage: &Stage) -> anyhow::Result<()> {
     let mut is_changed = false;
     for (name, probe) in stage.probes.borrow_mut().iter_mut() {
@@ -35,17 +35,17 @@ pub(crate) fn one_owner(stage: &Stage) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// LastOut, of a server that is about to be removed.
+/// Checks LastOut for a shard that is about to be removed.
 pub(crate) fn last_out(stage: &Stage, name: &str) -> anyhow::Result<()> {
     let disk = stage.disks.borrow().get(name).cloned();
-    let disk = disk.ok_or_else(|| anyhow!("{name} is removed and has no volume"))?;
+    let disk = disk.ok_or_else(|| anyhow!("{name} is being removed but has no volume"))?;
     let Some(decisions) = decisions(disk.engine)? else {
-        bail!("LastOut: {name} has decided nothing, and is removed")
+        bail!("LastOut: {name} is being removed but has no stored decisions")
     };
     Ok(invariants::last_out(&decisions)?)
 }
 
-/// Whether everything is as wished for and nothing is left to do.
+/// Checks that the cluster has converged to the desired state, with no work pending.
 pub(crate) fn at_rest(stage: &Stage) -> anyhow::Result<()> {
     let wished = stage.wish.borrow().clone();
     let Some(document) = stage.document.borrow().1.clone() else { bail!("there is no ring") };
@@ -54,7 +54,7 @@ pub(crate) fn at_rest(stage: &Stage) -> anyhow::Result<()> {
     sorted.sort();
     ensure!(sorted == wished, "the ring has {members:?}, not {wished:?}");
     let coordinator = stage.coordinator.borrow().clone();
-    let coordinator = coordinator.ok_or_else(|| anyhow!("no coordinator works"))?;
+    let coordinator = coordinator.ok_or_else(|| anyhow!("no coordinator is running"))?;
     let status = coordinator.status();
     ensure!(
         status.state == ClusterState::Converged,
@@ -65,12 +65,12 @@ pub(crate) fn at_rest(stage: &Stage) -> anyhow::Result<()> {
     ensure!(document.hash_tags() == HashTags::On, "{:?}", document.hash_tags());
     let disks = stage.disks.borrow().clone();
     let left: Vec<&String> = disks.keys().filter(|name| !wished.contains(name)).collect();
-    ensure!(left.is_empty(), "{left:?} are still there");
+    ensure!(left.is_empty(), "{left:?} have not been removed");
 
     let mut nodes: Vec<(Decisions, Records)> = Vec::new();
     for (name, disk) in &disks {
         let decisions = decisions(Arc::clone(&disk.engine) as _)?;
-        let decisions = decisions.ok_or_else(|| anyhow!("{name} decided nothing"))?;
+        let decisions = decisions.ok_or_else(|| anyhow!("{name} has no stored decisions"))?;
         let serving = stage.serving.borrow().get(name).cloned().unwrap_or_default();
         ensure!(serving == decisions.owned().ranges(), "{name} does not serve what it owns");
         nodes.push((decisions, records(Arc::clone(&disk.engine) as _)?));

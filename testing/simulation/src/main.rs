@@ -1,5 +1,5 @@
-//! Shell. Runs the real router, server and coordinator in a simulated world: network, clocks, disks
-//! and randomness follow from a seed, and so does everything that goes wrong.
+//! Shell. A deterministic simulation of the real router, shard and coordinator. One seed determines
+//! the network, clocks, disks, random numbers and all injected faults.
 
 mod clock;
 mod history;
@@ -15,21 +15,21 @@ use std::process::ExitCode;
 use clap::Parser;
 use rand::SeedableRng as _;
 
-/// Runs one seed, prints a line of JSON about it, and fails if anything was wrong.
+/// Runs one seed and prints a one-line JSON report. Fails if it finds a violation.
 #[derive(Parser)]
 #[command(after_help = "Example: ringkv-sim --seed 42 --trace\nMany seeds: cargo xtask simulate")]
 struct Arguments {
-    /// The seed.
+    /// The seed that determines the run.
     #[arg(long)]
     seed: u64,
-    /// Print what happens, and with RUST_LOG what the programs log.
+    /// Print every event. Set RUST_LOG to also print the programs' logs.
     #[arg(long)]
     trace: bool,
 }
 
 fn main() -> ExitCode {
     let Arguments { seed, trace } = Arguments::parse();
-    // What libraries draw, such as the order of their hash tables, and their clocks.
+    // Make the libraries' clocks and randomness, such as hash table order, deterministic too.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     let _clocks = mad_turmoil::time::SimClocksGuard::init();
     if trace {

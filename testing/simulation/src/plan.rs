@@ -1,56 +1,55 @@
-//! Pure. What a seed stands for: the world, and what goes wrong in it and when.
+//! Pure. Derives the plan of a run from its seed: the configuration and the schedule of faults.
 
 use judge::random::Random;
 
-/// Servers that there can be at a time.
+/// Maximum number of shards at any time.
 pub(crate) const MAX_SERVERS: usize = 6;
-/// Routers.
 pub(crate) const ROUTERS: usize = 2;
-/// Coordinators, of which one works at a time.
+/// Number of coordinators. One of them is the leader at a time.
 pub(crate) const COORDINATORS: usize = 2;
-/// How far the wall clock of a server may be ahead, or behind.
+/// Maximum offset of a shard's wall clock, in either direction.
 pub(crate) const CLOCK_OFF_MS: u32 = 8_000;
-/// How finely time is cut. A run costs its turns more than what happens in them.
+/// Possible tick lengths. The cost of a run depends more on its ticks than on its events.
 const TURNS_MS: [u64; 3] = [1, 2, 4];
-/// Until when things go wrong.
+/// The range from which the end of the fault phase is drawn.
 const FAULTS_MS: (u32, u32) = (8_000, 20_000);
-/// Changes of the number of servers in one run, at least.
+/// Minimum number of scaling events per run.
 const MIN_SCALES: u32 = 3;
 
-/// One run.
+/// The configuration and event schedule of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
-    /// Servers at the beginning.
+    /// Initial number of shards.
     pub(crate) servers: usize,
-    /// Clients, each with one connection.
+    /// Number of clients, each with one connection.
     pub(crate) clients: usize,
-    /// Keys that all clients write and read.
+    /// Number of keys that all clients read and write.
     pub(crate) shared_keys: u32,
-    /// Keys that are there from the beginning.
+    /// Number of keys loaded at the start.
     pub(crate) bulk_keys: u32,
-    /// Bytes of a piece of a handoff's stream.
+    /// Size of a chunk of a handoff stream.
     pub(crate) chunk_bytes: usize,
-    /// Bytes of captured writes from which on writers wait.
+    /// Size of the captured writes at which writers have to wait.
     pub(crate) capture_bytes: usize,
-    /// Points of each server on the ring.
+    /// Number of tokens per shard.
     pub(crate) virtual_nodes: u16,
-    /// Whether a write is answered after its sync only.
+    /// Whether writes are acknowledged only after their fsync.
     pub(crate) syncs_always: bool,
-    /// How long a message may take.
+    /// Maximum network latency.
     pub(crate) latency_max_ms: u64,
-    /// How long a blocking piece of work may take, twice.
+    /// Maximum simulated delay of blocking work, which applies twice per operation.
     pub(crate) disk_max_us: u64,
-    /// How finely time is cut: hosts run by turns of this length, and messages arrive between them.
+    /// Tick length. Each host runs for one tick in turn, and messages are delivered between ticks.
     pub(crate) turn_ms: u64,
-    /// When the ring is to get hash tags; `None` where it has them from the beginning.
+    /// When hash tags are enabled, or `None` if they are enabled from the start.
     pub(crate) hash_tags_at_ms: Option<u64>,
-    /// When things stop going wrong.
+    /// When the fault phase ends.
     pub(crate) faults_end_ms: u64,
-    /// What happens, in the order of time.
+    /// The events with their times in milliseconds, in chronological order.
     pub(crate) events: Vec<(u64, Event)>,
 }
 
-/// A host.
+/// A machine in the simulated network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Host {
     Server(usize),
@@ -61,7 +60,6 @@ pub(crate) enum Host {
 }
 
 impl Host {
-    /// Its name in the network.
     pub(crate) fn name(self) -> String {
         match self {
             Self::Server(number) => format!("kv-{number}"),
@@ -73,41 +71,40 @@ impl Host {
     }
 }
 
-/// Something that happens.
+/// A scheduled fault, recovery or scaling event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Event {
-    /// There shall be so many servers.
+    /// Sets the desired number of shards.
     Scale(usize),
-    /// The process ends at once; what it wrote stays.
+    /// Kills the process. Everything that it wrote survives.
     Kill(Host),
-    /// The power fails: of what was not synced some of the oldest stays. Servers only.
+    /// Cuts a shard's power. Only a prefix of its unsynced commits survives.
     PowerLoss(usize),
-    /// The volume is gone for good, and with it the process; a new one is empty.
+    /// Kills a shard and replaces its volume with an empty one.
     LoseVolume(usize),
-    /// It runs again.
+    /// Restarts a host that is down.
     Restart(Host),
-    /// Messages between the two are lost.
+    /// Drops the messages between two hosts.
     Cut(Host, Host),
-    /// Messages from the first to the second are lost.
+    /// Drops the messages from the first host to the second.
     CutOneWay(Host, Host),
-    /// Messages to and from the host are lost.
+    /// Drops all messages to and from the host.
     Isolate(Host),
-    /// Messages between the host and all others wait.
+    /// Holds back all messages to and from the host.
     Clog(Host),
-    /// They go on.
+    /// Releases the host's held messages.
     Unclog(Host),
-    /// No message is lost any more between any two.
+    /// Repairs all links and releases all held messages.
     Heal,
-    /// The other coordinator begins to work, though the present one may still be alive.
+    /// Makes the other coordinator the leader, although the current one may still be running.
     Failover,
-    /// The wall clock of a server jumps to so many milliseconds beside the others.
+    /// Sets the offset of a shard's wall clock, in milliseconds.
     StepClock(usize, i64),
-    /// Blocking work may take so long.
+    /// Sets the maximum delay of blocking work, in microseconds.
     SlowDisk(u64),
 }
 
 impl Plan {
-    /// What the seed stands for.
     pub(crate) fn of(seed: u64) -> Self {
         let mut dice = Dice(Random::new(seed));
         let faults_end_ms = dice.between(FAULTS_MS.0, FAULTS_MS.1).into();
@@ -155,7 +152,7 @@ impl Plan {
             before = servers;
             let at = self.some_time(dice);
             self.events.push((at, Event::Scale(servers)));
-            // Often the next one comes before this one is done.
+            // Sometimes scale again before this change has finished.
             if dice.chance(30) {
                 let soon = at + u64::from(dice.between(10, 800));
                 self.events.push((soon, Event::Scale(dice.between(1, 5) as usize)));
@@ -190,7 +187,7 @@ impl Plan {
                 (at, Event::SlowDisk(u64::from(dice.between(5_000, 300_000)))),
                 (at + length, Event::SlowDisk(self.disk_max_us)),
             ],
-            // Everything at once, as of a whole machine.
+            // All shards lose power at once, as if they shared a machine.
             _ => (0..MAX_SERVERS)
                 .flat_map(|one| {
                     let back = at + length + one as u64 * 20;
@@ -201,7 +198,7 @@ impl Plan {
         self.events.extend(events);
     }
 
-    /// Some hosts are clogged one after the other, and released in another order.
+    /// Clogs several hosts one by one, then unclogs them in random order.
     fn swizzle(at: u64, length: u64, dice: &mut Dice) -> Vec<(u64, Event)> {
         let hosts: Vec<Host> = (0..dice.between(2, 5)).map(|_| Self::some_host(dice)).collect();
         let step = length / (hosts.len() as u64 * 2);
@@ -215,11 +212,11 @@ impl Plan {
     }
 
     fn some_time(&self, dice: &mut Dice) -> u64 {
-        // The cluster is set up first.
+        // Leave time for the cluster to bootstrap.
         1_500 + u64::from(dice.between(0, u32::try_from(self.faults_end_ms).unwrap_or(0) - 1_500))
     }
 
-    /// Mostly in the middle of a change of the number of servers.
+    /// Picks a time for a fault, usually during a rebalance.
     fn some_fault_time(&self, dice: &mut Dice) -> u64 {
         let scales = self.events.iter().filter(|(_, event)| matches!(event, Event::Scale(_)));
         let scales: Vec<u64> = scales.map(|(at, _)| *at).collect();
@@ -239,11 +236,11 @@ impl Plan {
     }
 }
 
-/// Choices.
+/// The source of the plan's random choices.
 struct Dice(Random);
 
 impl Dice {
-    /// A number of `low ..= high`.
+    /// A random number in `low..=high`.
     fn between(&mut self, low: u32, high: u32) -> u32 {
         low + self.0.below(high - low + 1)
     }
@@ -262,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_seed_always_stands_for_the_same_and_scales_often_enough() {
+    fn plans_are_deterministic_and_scale_often_enough() {
         for seed in 0..1_000 {
             let plan = Plan::of(seed);
             assert_eq!(plan.events, Plan::of(seed).events);

@@ -1,4 +1,4 @@
-//! Shell. What the hosts of a simulated world have in common, and what outlives their crashes.
+//! Shell. State that the simulated hosts share, and that survives their crashes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,52 +23,52 @@ use crate::trace::{Trace};
 /// The one cluster of a world.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0x51_u128);
 
-/// The disk of a server.
+/// The simulated disk of a shard.
 #[derive(Clone)]
 pub(crate) struct Disk {
-    /// Nothing in it outlives a crash.
+    /// The data directory. Its files do not survive a crash.
     pub(crate) dir: PathBuf,
     pub(crate) engine: Arc<MemoryEngine>,
 }
 
-/// What the clients are to do.
+/// The phase of the clients' workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Work {
-    /// Write and read.
+    /// Run random reads and writes.
     Go,
-    /// Read everything a last time.
+    /// Do the final reads.
     ReadAll,
 }
 
-/// What a coordinator asks for of the processes.
+/// A coordinator's request to start or remove shard processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Request {
     Start(BTreeSet<String>),
     Remove(String),
 }
 
-/// See the module.
+/// The state shared by the simulated hosts and the driver of the run.
 pub(crate) struct Stage {
     pub(crate) plan: Plan,
     pub(crate) trace: Trace,
     pub(crate) history: RefCell<History>,
-    /// The servers that there shall be.
+    /// The names of the desired shards.
     pub(crate) wish: watch::Sender<Vec<String>>,
-    /// The servers that there are.
+    /// The addresses of the existing shards.
     pub(crate) directory: watch::Sender<BTreeMap<String, ServerAddresses>>,
-    /// The committed ring document, and how often it was replaced.
+    /// The number of updates of the ring document, and the committed document.
     pub(crate) document: watch::Sender<(u64, Option<RingDocument>)>,
     pub(crate) requests: RefCell<Vec<Request>>,
     pub(crate) disks: RefCell<BTreeMap<String, Disk>>,
     pub(crate) probes: RefCell<BTreeMap<String, Probe>>,
     pub(crate) serving: RefCell<BTreeMap<String, RangeSet>>,
-    /// The coordinator that works, and which one it is.
+    /// The leading coordinator, once it has started. `leader` is its index.
     pub(crate) coordinator: RefCell<Option<Coordinator>>,
     pub(crate) leader: Cell<usize>,
     pub(crate) work: Cell<Work>,
-    /// Clients of which nothing is under way any more.
+    /// Number of clients that have finished their workload and have no request in flight.
     pub(crate) n_at_rest: Cell<usize>,
-    /// Clients that have read everything.
+    /// Number of clients that have finished the final reads.
     pub(crate) n_finished: Cell<usize>,
     pub(crate) addresses: RefCell<BTreeMap<String, IpAddr>>,
     root: PathBuf,
@@ -100,26 +100,24 @@ impl Stage {
         })
     }
 
-    /// Adds a line to the trace, from within a host.
+    /// Adds a line to the trace. Must be called from within a simulated host.
     pub(crate) fn say(&self, line: &str) {
         let now = turmoil::sim_elapsed().unwrap_or_default();
         self.trace.add(now.as_millis(), line);
     }
 
-    /// The address of a host.
     pub(crate) fn address(&self, host: &str) -> Option<IpAddr> {
         self.addresses.borrow().get(host).copied()
     }
 
-    /// Gives a server an empty disk.
     pub(crate) fn new_disk(&self, name: &str) -> anyhow::Result<()> {
         let disk = Disk { dir: self.new_dir(name)?, engine: Arc::new(MemoryEngine::default()) };
         self.disks.borrow_mut().insert(name.to_owned(), disk);
         Ok(())
     }
 
-    /// What a server finds after a crash at this instant, with so many of the commits that were
-    /// not synced; what the process does while it is torn down does not count.
+    /// Returns a shard's disk as it would be after a crash at this instant, so that writes made
+    /// during the teardown are ignored. `kept_of` chooses how many of the unsynced commits survive.
     pub(crate) fn disk_after_crash(
         &self,
         name: &str,
@@ -133,7 +131,7 @@ impl Stage {
     fn new_dir(&self, name: &str) -> anyhow::Result<PathBuf> {
         self.n_lives.set(self.n_lives.get() + 1);
         let dir = self.root.join(format!("{name}.{}", self.n_lives.get()));
-        std::fs::create_dir(&dir).with_context(|| format!("cannot make {}", dir.display()))?;
+        std::fs::create_dir(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
         Ok(dir)
     }
 }

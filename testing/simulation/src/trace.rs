@@ -1,9 +1,9 @@
-//! Shell. Everything that happened, line by line: two runs of a seed must have the same lines.
+//! Shell. The trace of a run. Two runs of the same seed must produce the same trace.
 
 use std::cell::RefCell;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-/// The lines of one run, of which the hash is kept.
+/// Hashes the lines of a trace, and optionally prints them.
 #[derive(Default)]
 pub(crate) struct Trace {
     hasher: RefCell<DefaultHasher>,
@@ -15,7 +15,7 @@ impl Trace {
         Self { is_shown, ..Self::default() }
     }
 
-    /// Adds a line; `at_ms` is the time of the simulation.
+    /// Adds a line. `at_ms` is the simulated time.
     pub(crate) fn add(&self, at_ms: u128, line: &str) {
         (at_ms, line).hash(&mut *self.hasher.borrow_mut());
         if self.is_shown {
@@ -23,7 +23,7 @@ impl Trace {
         }
     }
 
-    /// What two equal traces have in common.
+    /// The hash of all lines so far.
     pub(crate) fn hash(&self) -> u64 {
         self.hasher.borrow().finish()
     }

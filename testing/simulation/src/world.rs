@@ -1,4 +1,4 @@
-//! Shell. One run of a seed: makes the hosts, lets things happen, and looks on.
+//! Shell. Drives one run: creates the hosts, injects the planned events, and checks the invariants.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,14 +15,14 @@ use crate::plan::{CLOCK_OFF_MS, COORDINATORS, Event, Host, MAX_SERVERS, Plan, RO
 use crate::stage::{Request, Stage, Work};
 use crate::trace::Trace;
 
-/// When everything must be at rest after things have stopped going wrong.
+/// Time allowed for the cluster to converge after the last fault.
 const REST_MS: u64 = 120_000;
-/// Between two looks at whether everything is at rest.
+/// Interval between convergence checks.
 const LOOK_MS: u64 = 50;
-/// How long the last reads may take.
+/// Time allowed for the final reads.
 const READ_MS: u64 = 300_000;
 
-/// What one run was like.
+/// The summary of one run, printed as JSON.
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Report {
     pub(crate) seed: u64,
@@ -30,17 +30,17 @@ pub(crate) struct Report {
     pub(crate) errors: u64,
     pub(crate) scales: u64,
     pub(crate) faults: u64,
-    /// Until everything was at rest and read, in simulated milliseconds.
+    /// Simulated duration of the run, including the final reads.
     pub(crate) simulated_ms: u64,
-    /// How long after the last fault everything was at rest.
+    /// Time from the end of the faults until the cluster converged.
     pub(crate) rest_ms: u64,
     pub(crate) ring_epoch: u64,
-    /// Two runs of a seed have the same.
+    /// The hash of the trace, which must be the same in every run of a seed.
     pub(crate) trace: String,
     pub(crate) violation: Option<String>,
 }
 
-/// Runs a seed.
+/// Runs one seed. Returns its report, and an error if it found a violation.
 pub(crate) fn run(seed: u64, is_shown: bool) -> (Report, anyhow::Result<()>) {
     let mut report = Report { seed, ..Report::default() };
     let outcome = attempt(seed, is_shown, &mut report);
@@ -52,7 +52,7 @@ fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()>
     let plan = Plan::of(seed);
     simulation::seed(seed);
     simulation::set_slowest_disk(Duration::from_micros(plan.disk_max_us));
-    // In memory: what a file system does is not simulated, and its pace does not matter.
+    // Use tmpfs: the file system is not simulated, so its speed should not matter.
     let root = tempfile::Builder::new().prefix("ringkv-sim").tempdir_in("/dev/shm")?;
     let stage = Stage::new(plan, Trace::new(is_shown), root.path());
     let mut world = World::new(Rc::clone(&stage), seed)?;
@@ -74,7 +74,7 @@ fn attempt(seed: u64, is_shown: bool, report: &mut Report) -> anyhow::Result<()>
 struct World<'a> {
     stage: Rc<Stage>,
     sim: Sim<'a>,
-    /// Hosts that do not run.
+    /// Hosts that have been killed and not yet restarted.
     down: Vec<Host>,
 }
 
@@ -136,7 +136,7 @@ impl World<'_> {
         self.mend();
         let mended_ms = self.now_ms();
         let mut next_look_ms = mended_ms;
-        let mut rest = Err(anyhow!("nothing was looked at"));
+        let mut rest = Err(anyhow!("convergence was never checked"));
         while self.now_ms() < mended_ms + REST_MS {
             self.step()?;
             if self.now_ms() >= next_look_ms {
@@ -156,7 +156,7 @@ impl World<'_> {
         while self.stage.n_finished.get() < self.stage.plan.clients {
             self.step()?;
             if self.now_ms() > until_ms {
-                bail!("the clients cannot read everything");
+                bail!("the clients did not finish the final reads");
             }
         }
         judge::at_rest(&self.stage).context("EventuallyDone, after the last reads")
@@ -179,7 +179,7 @@ impl World<'_> {
         judge::one_owner(&self.stage)
     }
 
-    /// What Kubernetes, or the supervisor of `ringkv local`, does with processes and volumes.
+    /// Manages processes and volumes in place of Kubernetes or the supervisor of `ringkv local`.
     fn serve(&mut self, request: Request) -> anyhow::Result<()> {
         match request {
             Request::Start(names) => {
@@ -188,7 +188,7 @@ impl World<'_> {
                         continue;
                     }
                     if self.stage.address(&name).is_none() {
-                        bail!("{name} is wanted, and there is no such host");
+                        bail!("cannot start {name}: no such host");
                     }
                     self.say(&format!("{name} gets a volume"));
                     self.stage.new_disk(&name)?;
@@ -237,7 +237,7 @@ impl World<'_> {
                 let loses = self.stage.plan.syncs_always;
                 self.kill(Host::Server(server), |n_unsynced| match loses {
                     true => simulation::next_u64() as usize % (n_unsynced + 1),
-                    // Without syncs power takes what was acknowledged, as documented.
+                    // Without fsync, losing acknowledged writes is expected, so do not inject it.
                     false => n_unsynced,
                 })?;
             }
@@ -304,7 +304,7 @@ impl World<'_> {
         Ok(())
     }
 
-    /// What a person does who reads the status: accepts that what is lost is lost.
+    /// Accepts every data loss that the status reports, as an administrator would.
     fn accept_losses(&self) {
         let Some(coordinator) = self.stage.coordinator.borrow().clone() else { return };
         for lost in &coordinator.status().lost {
@@ -329,7 +329,7 @@ impl World<'_> {
         self.sim.bounce(Host::Coordinator(next).name());
     }
 
-    /// As far as the clock that was furthest ahead: what was to expire by any clock soon expires.
+    /// Sets all clocks to the maximum offset, so that short TTLs expire whichever clock set them.
     fn put_clocks_ahead(&self) {
         for server in 0..MAX_SERVERS {
             if let Some(address) = self.stage.address(&Host::Server(server).name()) {
@@ -356,9 +356,9 @@ impl World<'_> {
         }
     }
 
-    /// Nothing goes wrong any more.
+    /// Ends the fault phase: repairs the network, restarts all hosts and restores the disk speed.
     fn mend(&mut self) {
-        self.say("mended");
+        self.say("all faults healed");
         self.heal();
         for host in std::mem::take(&mut self.down) {
             self.sim.bounce(host.name());

@@ -1,13 +1,13 @@
-//! Pure. What a run under callgrind has counted, and what that is worth beside a budget.
+//! Pure. Extracts instruction counts from callgrind's output and compares them with budgets.
 
 use anyhow::{Context, ensure};
 
-/// How far above its budget a count fails, and how far below it the budget is out of date.
+/// A count this far above its budget fails. A count this far below it marks the budget as outdated.
 const TOLERANCE_PERCENT: u64 = 5;
-/// Of a path of a few instructions every one would be more than that.
+/// In instructions. On a very short path, a single instruction would exceed the percentage.
 const MIN_TOLERANCE: u64 = 2;
 
-/// A remark on a count; the error is that of a failure.
+/// Compares a count with its budget. Returns a remark to print, as an error if the check fails.
 pub(super) fn judge(counted: u64, budget: Option<u64>) -> Result<String, String> {
     let budget = budget.ok_or("HAS NO BUDGET")?;
     let tolerance = (budget * TOLERANCE_PERCENT / 100).max(MIN_TOLERANCE);
@@ -20,7 +20,7 @@ pub(super) fn judge(counted: u64, budget: Option<u64>) -> Result<String, String>
     }
 }
 
-/// The total of a file that callgrind wrote.
+/// Parses the total instruction count from a callgrind output file.
 pub(super) fn total(profile: &str) -> anyhow::Result<u64> {
     let of = |label: &str| profile.lines().rev().find_map(|line| line.strip_prefix(label));
     let total = of("totals:").or_else(|| of("summary:")).context("no total in callgrind's file")?;
@@ -28,8 +28,8 @@ pub(super) fn total(profile: &str) -> anyhow::Result<u64> {
     first.parse().with_context(|| format!("callgrind's total is `{total}`"))
 }
 
-/// Instructions per operation, of runs with so many operations and twice as many: what comes before
-/// the first operation and after the last one cancels out.
+/// Computes the instructions per operation from two runs, with `n_operations` and twice as many.
+/// Taking the difference cancels out the cost of setup and teardown.
 pub(super) fn per_operation(once: u64, twice: u64, n_operations: u64) -> anyhow::Result<u64> {
     ensure!(n_operations > 0 && twice > once, "twice the operations took {twice}, not over {once}");
     Ok((twice - once + n_operations / 2) / n_operations)
@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn start_and_end_cancel_out() {
+    fn setup_and_teardown_cancel_out() {
         for (twice, n_operations, expected) in [
             (1_500, 100, Some(5)),
             (1_549, 100, Some(5)),
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn counts_are_judged() {
+    fn counts_are_compared_with_their_budgets() {
         let is_kept = |counted, budget| judge(counted, Some(budget)) == Ok(String::new());
         for (budget, least, most) in [(1_000, 950, 1_050), (20, 18, 22), (1, 0, 3)] {
             assert!(is_kept(least, budget) && is_kept(most, budget), "{budget}");

@@ -1,4 +1,5 @@
-//! Shell. One tier with one bug: runs it, and says what came of it.
+//! Shell. Runs one tier of tests with one planted bug enabled, and reports whether the tier caught
+//! it.
 
 use std::fmt;
 use std::fs::File;
@@ -17,19 +18,18 @@ use stages::{Build, Options, release, root};
 use super::model;
 use super::tiers::Tier;
 
-/// When a tier counts as stuck. Most take seconds, and minutes on a busy machine.
+/// A tier that runs longer counts as stuck. Most take seconds, or minutes on a busy machine.
 const TIME_LIMIT: Duration = Duration::from_secs(5 * 60);
-/// How often a tier is asked whether it has ended.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
-/// What came of a tier.
+/// The result of running a tier with a planted bug.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// No test noticed anything.
+    /// No test caught the bug.
     Passed,
     /// This test failed.
     Caught { after: Duration, test: String },
-    /// It was stuck.
+    /// The tier exceeded its time limit.
     TimedOut,
 }
 
@@ -37,13 +37,13 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Passed => f.write_str("-"),
-            Self::TimedOut => f.write_str("out of time"),
+            Self::TimedOut => f.write_str("timed out"),
             Self::Caught { after, test } => write!(f, "{:.1} s (`{test}`)", after.as_secs_f64()),
         }
     }
 }
 
-/// Builds a tier's programs, with the bugs to choose from.
+/// Builds a tier's executables with the planted bugs compiled in, and returns their paths.
 pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
     println!("\n==> build of {tier}");
     let (directory, _) = tier.parts();
@@ -56,11 +56,11 @@ pub(crate) fn build(tier: Tier) -> anyhow::Result<Vec<PathBuf>> {
     let messages = run_to_end(&mut command)?;
     let programs = messages.lines().filter_map(|line| test_program(line, directory));
     let programs: Vec<PathBuf> = programs.collect();
-    ensure!(!programs.is_empty(), "cargo names no tests of {tier}");
+    ensure!(!programs.is_empty(), "cargo built no tests for {tier}");
     Ok(programs)
 }
 
-/// Runs cargo; what it has written for programs.
+/// Runs cargo and returns its standard output.
 fn run_to_end(cargo: &mut Command) -> anyhow::Result<String> {
     let output = cargo.current_dir(root()).stderr(Stdio::inherit()).output();
     let output = output.context("cannot start cargo")?;
@@ -68,7 +68,7 @@ fn run_to_end(cargo: &mut Command) -> anyhow::Result<String> {
     Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
-/// The program in one of cargo's messages, if it holds tests of the crate in that directory.
+/// Returns the executable in a cargo JSON message, if it has the tests of the crate in `directory`.
 fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
     let message: Value = serde_json::from_str(message).ok()?;
     let manifest = Path::new(message["manifest_path"].as_str()?);
@@ -78,21 +78,21 @@ fn test_program(message: &str, directory: &str) -> Option<PathBuf> {
     (is_of_tier && is_test).then(|| program.into())
 }
 
-/// Runs the programs of a tier with a bug, until one of their tests fails.
+/// Runs a tier's executables with the bug enabled, and stops at the first test failure.
 pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<Outcome> {
     let began = Instant::now();
     for program in programs {
-        let output = tempfile::tempfile().context("cannot make a file")?;
+        let output = tempfile::tempfile().context("cannot create a temporary file")?;
         let into = || output.try_clone().map(Stdio::from);
         let mut command = Command::new(program);
         command.arg(tier.parts().1);
-        // What a planted bug fails with is not to be remembered among the sources.
+        // Keep the failures that a planted bug causes out of the regression files and snapshots.
         command.env("PROPTEST_DISABLE_FAILURE_PERSISTENCE", "true").env("INSTA_UPDATE", "no");
         command.current_dir(root()).env(VARIABLE, bug.name()).env("RUST_BACKTRACE", "0");
         command.stdin(Stdio::null()).stdout(into()?).stderr(into()?).process_group(0);
         let mut child = command.spawn().with_context(|| format!("cannot start {tier}"))?;
         let outcome = watch(&mut child, &output, began);
-        // It may have ended by itself; what else fails is not asked.
+        // Ignore errors: the process may have exited already. Further test failures do not matter.
         let _ = kill_process_group(Pid::from_child(&child), Signal::KILL);
         child.wait()?;
         if !matches!(outcome, Ok(Outcome::Passed)) {
@@ -102,7 +102,7 @@ pub(crate) fn run(tier: Tier, programs: &[PathBuf], bug: Bug) -> anyhow::Result<
     Ok(Outcome::Passed)
 }
 
-/// Waits until it ends or says that a test has failed.
+/// Waits until the process exits, reports a failed test, or exceeds the time limit.
 fn watch(child: &mut Child, output: &File, began: Instant) -> anyhow::Result<Outcome> {
     loop {
         let status = child.try_wait()?;
@@ -119,14 +119,14 @@ fn watch(child: &mut Child, output: &File, began: Instant) -> anyhow::Result<Out
     }
 }
 
-/// What was written so far; the position is that of who writes, and stays.
+/// Reads the output so far without moving the file offset, which is shared with the writer.
 fn read(output: &File) -> anyhow::Result<String> {
     let mut text = vec![0; usize::try_from(output.metadata()?.len())?];
     output.read_exact_at(&mut text, 0)?;
     Ok(String::from_utf8_lossy(&text).into_owned())
 }
 
-/// The test that failed first: `test x ... FAILED`, with whatever the test wrote in between.
+/// Finds the first `test x ... FAILED`. The test's own output may appear before `FAILED`.
 fn failed_test(output: &str) -> Option<&str> {
     let mut beginnings = output.match_indices("FAILED").map(|(at, _)| &output[..at]);
     let before = beginnings.find(|text| text.ends_with("... ") || text.ends_with('\n'))?;
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_failed_is_read_from_the_output() {
+    fn failed_tests_and_executables_are_parsed_from_the_output() {
         let output = "running 2 tests\ntest a::fine ... ok\ntest a::bad ... FAILED\n\nfailures:\n\n\
             minimal failing input: seed = 0\n";
         assert_eq!(failed_test(output), Some("a::bad"));

@@ -1,20 +1,20 @@
-//! Pure. The tiers of tests, and which of them have to catch which bug.
+//! Pure. Maps each planted bug to the tiers of tests that must catch it.
 
 use std::fmt;
 
 use planted::Bug;
 
-/// Tests that fail where they catch a bug.
+/// A group of tests that is run to catch a planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Tier {
-    /// The unit tests of the crate in the directory of that name, or of one of its modules.
+    /// The unit tests of a crate or module. The path starts with the name of the crate's directory.
     Unit(&'static str),
-    /// A scenario of `testing/model`, exhausted or until something does not hold.
+    /// A scenario of `testing/model`, searched exhaustively or up to the first violation.
     Search(&'static str),
 }
 
 impl Tier {
-    /// The directory of its crate, and what selects it among all that the programs there can run.
+    /// Returns the directory name of the tier's crate, and the filter argument for its executables.
     pub(crate) fn parts(self) -> (&'static str, &'static str) {
         match self {
             Self::Unit(path) => path.split_once("::").unwrap_or((path, "")),
@@ -30,8 +30,8 @@ impl fmt::Display for Tier {
     }
 }
 
-/// The tiers that have to catch the bug: the soonest, and where it is in the product as well as in
-/// the nodes of the model, the soonest of each.
+/// Returns the fastest tier that catches the bug. If the bug is planted in both the product and the
+/// model's shards, returns the fastest tier for each.
 pub(crate) const fn catchers(bug: Bug) -> &'static [Tier] {
     use Tier::{Search, Unit};
     match bug {

@@ -17,7 +17,7 @@ use super::{
     test_cluster, tool,
 };
 
-/// How long `ringkv local` may take to serve.
+/// How long `ringkv local` may take to start serving.
 const MAX_START_TIME: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -79,7 +79,7 @@ fn download(files: &Path, to: &Path) -> anyhow::Result<()> {
 /// Starts `ringkv local`, and writes and reads a key.
 fn run_local(program: &Path, dir: &Path) -> anyhow::Result<()> {
     let version = output_of(Command::new(program).arg("--version"))?;
-    ensure!(version.trim() == format!("ringkv {VERSION}"), "another version: {version}");
+    ensure!(version.trim() == format!("ringkv {VERSION}"), "unexpected version: {version}");
     let (resp, http) = {
         let bind = || TcpListener::bind((Ipv4Addr::LOCALHOST, 0));
         let (resp, http) = (bind()?, bind()?);
@@ -101,7 +101,7 @@ fn wait_until_serving(local: &mut Child, address: SocketAddr) -> anyhow::Result<
         if let Some(status) = local.try_wait()? {
             bail!("ringkv local has exited ({status})");
         }
-        ensure!(began.elapsed() < MAX_START_TIME, "ringkv local does not serve: {error:#}");
+        ensure!(began.elapsed() < MAX_START_TIME, "ringkv local is not serving: {error:#}");
         std::thread::sleep(RETRY_INTERVAL);
     }
     Ok(())
@@ -114,7 +114,7 @@ fn write_and_read(address: SocketAddr) -> anyhow::Result<()> {
     stream.write_all(b"SET greeting hello\r\nGET greeting\r\n")?;
     let mut replies = [0; EXPECTED.len()];
     stream.read_exact(&mut replies)?;
-    ensure!(replies == EXPECTED, "the replies begin with {}", replies.escape_ascii());
+    ensure!(replies == EXPECTED, "unexpected replies: {}", replies.escape_ascii());
     Ok(())
 }
 

@@ -1,14 +1,13 @@
-//! Pure. Modules of one crate never depend on each other in a circle. What counts are siblings: a
-//! module may use what its parent declares, and unit tests may use anything. Test targets such as
-//! `cli/tests/it` are crates too.
+//! Pure. Finds import cycles between sibling modules of a crate. A module may use what its parent
+//! declares, and unit tests may use anything. Test targets such as `cli/tests/it` count as crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{File, Findings};
 
-/// The directory of a crate's sources, then the names from its root to a module.
+/// A crate's source directory, followed by the path of a module within the crate.
 type Module<'a> = Vec<&'a str>;
-/// Who uses whom, and the first place where.
+/// The import graph: for each module, the siblings it uses and the file and line of the first use.
 type Uses<'a> = BTreeMap<Module<'a>, BTreeMap<Module<'a>, (&'a File, usize)>>;
 
 pub(super) fn check(files: &[File], findings: &mut Findings) {
@@ -53,7 +52,7 @@ fn module_of<'a>(path: &'a str, roots: &[&str]) -> Option<Module<'a>> {
     (!module.contains(&"tests") && module.get(1) != Some(&"bin")).then_some(module)
 }
 
-/// The module that a path leads to from within another one.
+/// Returns the module that `path` refers to when it appears in the module `from`.
 fn resolve<'a>(
     modules: &BTreeMap<Module<'a>, &File>,
     from: &[&'a str],
@@ -76,11 +75,11 @@ fn resolve<'a>(
     found
 }
 
-/// Every path that begins with `crate` or `super`, with its line; groups are taken apart.
+/// Returns each path that starts with `crate` or `super`, with its line number. Expands use groups.
 fn paths(text: &str) -> Vec<(usize, Vec<&str>)> {
     let is_other = |letter: char| !letter.is_ascii_alphanumeric() && letter != '_';
     let code = text.split("mod tests {").next().unwrap_or_default();
-    // Of the path that is read, and where it goes on after each member of an open group.
+    // `path` is the path being parsed. `groups` holds the length of each open group's prefix.
     let (mut found, mut path, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     for (number, line) in (1..).zip(code.lines()) {
         let line = line.split("//").next().unwrap_or_default();
@@ -124,7 +123,7 @@ fn reaches(uses: &Uses, from: &Module, to: &Module) -> bool {
 mod tests {
     use super::*;
 
-    /// What is found in files of one crate.
+    /// Checks the files as one crate and returns the violations.
     fn findings(files: &[(&str, &str)]) -> Vec<String> {
         findings_in("router/src", files)
     }
@@ -142,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn siblings_that_use_each_other_are_found_directly_and_around() {
+    fn direct_and_indirect_cycles_between_siblings_are_found() {
         let direct = findings(&[
             ("one", "\nfn f(x: super::other::X) {}"),
             ("other", "use crate::{\n    app,\n    one::{self, part::X},\n};"),
@@ -176,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn parents_children_other_crates_and_tests_make_no_circle() {
+    fn parents_children_other_crates_and_tests_form_no_cycle() {
         let none = findings(&[
             ("one", "mod part;\nuse part::X;\nuse crate::other::Y; // crate::two"),
             ("one/part", "use super::Whole;\nuse crate::one::Other;"),

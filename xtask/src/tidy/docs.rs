@@ -1,4 +1,4 @@
-//! Pure. Rules for documents: the commands that they show exist.
+//! Pure. Checks that the xtask tasks and `ringkv` subcommands shown in Markdown files exist.
 
 use super::{File, Findings};
 
@@ -22,7 +22,8 @@ pub(super) fn check(file: &File, files: &[File], findings: &mut Findings) {
     }
 }
 
-/// Whether the reference of the command line has a heading for it, or it writes that reference.
+/// Whether the CLI reference has a heading for the subcommand. The subcommand that generates the
+/// reference has none, but exists too.
 fn has_subcommand(files: &[File], name: &str) -> bool {
     let heading = format!("## `ringkv {name}`");
     let reference = files.iter().find(|file| file.path == "docs/reference/cli.md");
@@ -30,7 +31,7 @@ fn has_subcommand(files: &[File], name: &str) -> bool {
         || reference.is_some_and(|reference| reference.text.lines().any(|line| line == heading))
 }
 
-/// The words (letters, digits and dashes) that follow each occurrence of the start.
+/// The word (lowercase letters, digits and dashes) that follows each occurrence of `start`.
 fn words_after<'a>(line: &'a str, start: &'a str) -> impl Iterator<Item = &'a str> {
     line.match_indices(start).map(move |(at, _)| {
         let rest = &line[at + start.len()..];

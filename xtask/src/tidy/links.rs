@@ -93,7 +93,7 @@ fn slug(heading: &str) -> String {
     kept.to_lowercase().replace(' ', "-")
 }
 
-/// The path of a link's target from the root of the repository, or `None` if it is outside.
+/// Resolves a link target relative to the repository root. Returns `None` if it points outside.
 fn resolve(page: &str, target: &str) -> Option<String> {
     if target.is_empty() {
         return Some(page.to_owned());

@@ -1,15 +1,15 @@
-//! Pure. Rules for Cargo.toml files: lints come from the workspace, versions too, who may depend
-//! on whom, and that only test builds have planted bugs.
+//! Pure. Rules for Cargo.toml files: lints and dependency versions come from the workspace, certain
+//! dependencies are forbidden, and only test builds enable planted bugs.
 
 use super::{File, Findings, PURE_CRATES};
 
-/// A manifest, and what it may not depend on.
+/// Manifests, each with the crates that it must not depend on.
 const FORBIDDEN: [(&str, [&str; 2]); 3] = [
     ("kvnode/Cargo.toml", ["router", "operator"]),
     ("router/Cargo.toml", ["kvnode", "operator"]),
     ("operator/Cargo.toml", ["kvnode", "router"]),
 ];
-/// All that pure crates may depend on: none of it reads, writes, waits, or asks for the time.
+/// The only dependencies allowed in pure crates. None of them does I/O, blocks or reads the clock.
 const PURE_DEPENDENCIES: [&str; 12] = [
     "bytes",
     "insta",
@@ -25,9 +25,9 @@ const PURE_DEPENDENCIES: [&str; 12] = [
     "thiserror",
 ];
 
-/// How a build asks for planted bugs; written in two halves so that this file is tidy.
+/// The feature that enables planted bugs, split in two so that this file passes its own check.
 const PLANTED_FEATURE: &str = concat!("planted/", "planted");
-/// Who may.
+/// Path prefixes of the files that may mention that feature.
 const PLANTERS: [&str; 3] = ["xtask/src/planted", "docs/", "testing/simulation/Cargo.toml"];
 
 pub(super) fn check(file: &File, findings: &mut Findings) {
@@ -59,7 +59,7 @@ fn is_for_tests(file: &File, line: &str) -> bool {
     file.path == "xtask/Cargo.toml" && for_tests.contains(line)
 }
 
-/// The feature is off except in the test build of the workspace, and in `cargo xtask planted`.
+/// Checks that only the workspace's test build and `cargo xtask planted` enable planted bugs.
 fn check_planted(file: &File, findings: &mut Findings) {
     let may_plant = PLANTERS.iter().any(|path| file.path.starts_with(path));
     let is_manifest = file.path.ends_with("Cargo.toml");
@@ -72,13 +72,13 @@ fn check_planted(file: &File, findings: &mut Findings) {
             && line.contains("features");
         let by_default = is_own && line.trim_start().starts_with("default");
         if asks || enables || by_default {
-            let message = "turns planted bugs on; only `cargo xtask planted` may";
+            let message = "enables planted bugs; only `cargo xtask planted` may do that";
             findings.add(file, index + 1, message);
         }
     }
 }
 
-/// The lines of dependency tables: line number, crate, the rest.
+/// Returns the line number, crate name and value of each entry in the dependency tables.
 fn dependencies(text: &str) -> impl Iterator<Item = (usize, &str, &str)> {
     let mut inside = false;
     text.lines().enumerate().filter_map(move |(index, line)| {

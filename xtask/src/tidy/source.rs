@@ -1,20 +1,18 @@
-//! Pure. Rules for source files: sizes, names, headers, leftovers, and what a pure file may not
-//! touch.
+//! Pure. Rules for source files: size limits, names, headers, leftover notes, and the APIs that
+//! pure files must not use.
 
 use super::{File, Findings, PURE_CRATES};
 
-/// The longest file, in lines.
 const MAX_FILE_LINES: usize = 500;
-/// The longest function, in lines, from its `fn` line to its closing brace.
+/// Counted from the `fn` line to the closing brace.
 const MAX_FUNCTION_LINES: usize = 70;
-/// The longest line, in characters.
 const MAX_LINE_CHARS: usize = 100;
 
 const NAMES_THAT_SAY_NOTHING: [&str; 6] = ["util", "utils", "helper", "helpers", "common", "misc"];
-/// Notes to oneself and leftovers of debugging; written in two halves so that this file is tidy.
+/// Reminders and debugging macros, each split in two so that this file passes its own check.
 const LEFTOVERS: [&str; 4] =
     [concat!("TO", "DO"), concat!("FIX", "ME"), concat!("XX", "X"), concat!("dbg", "!(")];
-/// What acts, and so belongs into the shell.
+/// APIs with side effects, which only shell files may use.
 const ACTIONS: [&str; 14] = [
     "Instant::now",
     "SystemTime::now",
@@ -31,18 +29,18 @@ const ACTIONS: [&str; 14] = [
     "tokio::task",
     "tokio::time::sleep",
 ];
-/// What a crate in which every file is pure does not even name.
+/// Additional names that pure crates must not use at all.
 const IMPURE: [&str; 6] =
     ["std::net", "std::env", "std::thread", "std::process", "SystemTime", "Instant"];
 
 pub(super) fn check(file: &File, findings: &mut Findings) {
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.ends_with([' ', '\t']) {
-            findings.add(file, number, "ends in white space");
+            findings.add(file, number, "trailing whitespace");
         }
     }
     if !file.text.is_empty() && !file.text.ends_with('\n') {
-        findings.add(file, 0, "does not end in a line break");
+        findings.add(file, 0, "missing final line break");
     }
     if file.path.ends_with(".rs") {
         check_lines(file, findings);
@@ -55,7 +53,7 @@ pub(super) fn check(file: &File, findings: &mut Findings) {
 fn check_lines(file: &File, findings: &mut Findings) {
     let lines = file.text.lines().count();
     if lines > MAX_FILE_LINES {
-        findings.add(file, 0, format!("{lines} lines; split it, {MAX_FILE_LINES} is the most"));
+        findings.add(file, 0, format!("{lines} lines; the limit is {MAX_FILE_LINES}"));
     }
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.chars().count() > MAX_LINE_CHARS {
@@ -66,7 +64,7 @@ fn check_lines(file: &File, findings: &mut Findings) {
         if let Some(name) = constant.map(|name| name.trim_end_matches(':'))
             && (name.ends_with("_MAX") || name.ends_with("_MIN"))
         {
-            findings.add(file, number, format!("{name}: bounds are called MAX_... and MIN_..."));
+            findings.add(file, number, format!("{name}: name limits MAX_... or MIN_..."));
         }
         for leftover in LEFTOVERS.iter().filter(|leftover| line.contains(**leftover)) {
             findings.add(file, number, format!("leftover: {leftover}"));
@@ -84,7 +82,7 @@ fn check_functions(file: &File, findings: &mut Findings) {
         };
         let length = lines.iter().skip(start).position(ends).map_or(0, |end| end + 1);
         if length > MAX_FUNCTION_LINES {
-            let message = format!("function of {length} lines; {MAX_FUNCTION_LINES} is the most");
+            let message = format!("function of {length} lines; the limit is {MAX_FUNCTION_LINES}");
             findings.add(file, start + 1, message);
         }
     }
@@ -101,25 +99,26 @@ fn check_name(file: &File, findings: &mut Findings) {
     for part in file.path.split('/') {
         let stem = part.strip_suffix(".rs").unwrap_or(part);
         if NAMES_THAT_SAY_NOTHING.contains(&stem) {
-            findings.add(file, 0, format!("the name `{stem}` says nothing"));
+            findings.add(file, 0, format!("the name `{stem}` is too vague"));
         }
     }
     if let Some(module) = file.path.strip_suffix("/mod.rs") {
-        findings.add(file, 0, format!("belongs into {module}.rs"));
+        findings.add(file, 0, format!("rename it to {module}.rs"));
     }
 }
 
-/// The header says whether a file is pure, and a pure file does not act.
+/// Checks that the header declares the file pure or shell, and that pure files have no side
+/// effects.
 fn check_purity(file: &File, findings: &mut Findings) {
     let is_in_pure_crate = PURE_CRATES.iter().any(|path| file.path.starts_with(path));
     let is_test = file.path.contains("/tests/") || file.path.ends_with("tests.rs");
     let (is_pure, is_shell) =
         (file.text.starts_with("//! Pure."), file.text.starts_with("//! Shell."));
     if !is_pure && !is_shell && !is_test {
-        findings.add(file, 1, "the header does not begin with `//! Pure.` or `//! Shell.`");
+        findings.add(file, 1, "the header must start with `//! Pure.` or `//! Shell.`");
     }
     if is_shell && is_in_pure_crate {
-        findings.add(file, 1, "a shell in a crate that is pure");
+        findings.add(file, 1, "shell file in a pure crate");
     }
     let named = if is_in_pure_crate { &IMPURE[..] } else { &[] };
     for (number, line) in (1..).zip(file.text.lines()).filter(|_| is_pure || is_in_pure_crate) {
@@ -130,7 +129,7 @@ fn check_purity(file: &File, findings: &mut Findings) {
     }
 }
 
-/// Whether the text holds the word, not as a part of a longer identifier, nor in quotes.
+/// Whether `code` contains `word`, other than inside a longer identifier or next to a quote.
 fn has_word(code: &str, word: &str) -> bool {
     let is_identifier = |c: char| c.is_ascii_alphanumeric() || c == '_' || c == '"';
     code.match_indices(word).any(|(at, _)| {

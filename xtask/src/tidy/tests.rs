@@ -1,4 +1,4 @@
-//! Every rule finds its breach, and this repository has none.
+//! Tests that each rule detects its violation, and that this repository has no violations.
 
 use super::{File, check};
 
@@ -6,26 +6,26 @@ fn file(path: &str, text: &str) -> File {
     File { path: path.to_owned(), text: text.to_owned() }
 }
 
-/// Checks one file and expects a finding that contains the text, or none at all.
+/// Checks one file. Expects a violation that contains `finding`, or no violation if it is `None`.
 fn expect(path: &str, text: &str, finding: Option<&str>) {
     let found = check(&[file(path, text), file("docs/reference/cli.md", "## `ringkv local`\n")]);
     match finding {
         Some(expected) => {
             let is_found = found.iter().any(|message| message.contains(expected));
-            assert!(is_found, "expected {expected:?} of {path}, found {found:?}");
+            assert!(is_found, "expected {expected:?} in {path}, found {found:?}");
         }
-        None => assert!(found.is_empty(), "expected nothing of {path}, found {found:?}"),
+        None => assert!(found.is_empty(), "expected nothing in {path}, found {found:?}"),
     }
 }
 
 #[test]
 fn the_repository_is_tidy() {
-    super::run().expect("see the places above");
+    super::run().expect("see the violations above");
 }
 
 #[test]
-fn white_space_and_the_last_line_break() {
-    expect("docs/x.md", "one \ntwo\n", Some("docs/x.md:1: ends in white space"));
+fn trailing_whitespace_and_final_line_break() {
+    expect("docs/x.md", "one \ntwo\n", Some("docs/x.md:1: trailing whitespace"));
     expect("docs/x.md", "one", Some("line break"));
     expect("docs/x.md", "one\n", None);
 }
@@ -50,8 +50,8 @@ fn lengths() {
 
 #[test]
 fn names_headers_and_leftovers() {
-    expect("router/src/utils.rs", "//! Pure.\n", Some("`utils` says nothing"));
-    expect("router/src/common/x.rs", "//! Pure.\n", Some("`common` says nothing"));
+    expect("router/src/utils.rs", "//! Pure.\n", Some("`utils` is too vague"));
+    expect("router/src/common/x.rs", "//! Pure.\n", Some("`common` is too vague"));
     expect("router/src/x.rs", "use x;\n", Some("header"));
     expect("router/src/tests.rs", "use x;\n", None);
     expect("router/src/x.rs", concat!("//! Shell.\n// TO", "DO: later\n"), Some("leftover"));
@@ -59,7 +59,7 @@ fn names_headers_and_leftovers() {
 
 #[test]
 fn conventions() {
-    expect("router/src/x/mod.rs", "//! Pure.\n", Some("belongs into router/src/x.rs"));
+    expect("router/src/x/mod.rs", "//! Pure.\n", Some("rename it to router/src/x.rs"));
     expect("router/src/x.rs", "//! Pure.\npub const KEYS_MAX: u32 = 1;\n", Some("MAX_"));
     expect("router/src/x.rs", "//! Pure.\nconst MAX_KEYS: u32 = 1;\n", None);
 }
@@ -67,7 +67,7 @@ fn conventions() {
 #[test]
 fn purity() {
     expect("crates/ring/src/x.rs", "//! Pure.\nuse std::fs::File;\n", Some("std::fs"));
-    expect("crates/ring/src/x.rs", "//! Shell.\n", Some("a shell in a crate"));
+    expect("crates/ring/src/x.rs", "//! Shell.\n", Some("in a pure crate"));
     expect("crates/ring/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", Some("Instant"));
     expect("router/src/x.rs", "//! Pure.\nfn f(now: Instant) {}\n", None);
     expect("router/src/x.rs", "//! Pure.\nlet now = Instant::now();\n", Some("Instant::now"));
@@ -88,7 +88,7 @@ fn manifests() {
 }
 
 #[test]
-fn planted_bugs_are_in_no_build() {
+fn only_test_builds_may_enable_planted_bugs() {
     let manifest = |line: &str| format!("[lints]\nworkspace = true\n\n[dependencies]\n{line}\n");
     let asks = Some("planted bugs");
     expect("router/Cargo.toml", &manifest("planted.workspace = true"), None);
@@ -136,7 +136,7 @@ fn anchors_follow_the_rules_of_github() {
 }
 
 #[test]
-fn pages_that_any_file_mentions_exist() {
+fn pages_mentioned_in_any_file_must_exist() {
     for path in ["router/src/x.rs", "charts/x/templates/NOTES.txt", "charts/x/README.md"] {
         let mention =
             |page: &str, finding| expect(path, &format!("//! Pure. See {page}.\n"), finding);

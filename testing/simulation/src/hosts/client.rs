@@ -1,4 +1,4 @@
-//! Shell. A client: writes and reads through the routers, and notes everything.
+//! Shell. A simulated client. It reads and writes through the routers and records every operation.
 
 use std::{io};
 use std::rc::{Rc};
@@ -22,21 +22,19 @@ use super::{RESP_PORT};
 use crate::plan::{ROUTERS};
 use crate::stage::{Stage, Work};
 
-/// How long a client waits for an answer.
 const ANSWER: Duration = Duration::from_secs(20);
-/// How long it waits before it connects again, or looks again at what others do.
+/// Delay before reconnecting, and between polls while waiting for the other clients.
 const RECONNECT: Duration = Duration::from_millis(30);
-/// How long it thinks at most.
+/// Maximum think time between operations.
 const THINK_US: u64 = 12_000;
-/// How long keys with an expiry live, in milliseconds.
+/// The short and the long TTL of expiring keys.
 const SOON_MS: u64 = 2_000;
 const LATE_MS: u64 = 3_600_000;
-/// Keys of one MSET.
 const MSET_KEYS: u32 = 50;
-/// Keys that it deletes before it forgets about them.
+/// Number of recently deleted keys that the client keeps checking.
 const DELETED_KEPT: usize = 8;
 
-/// Runs until everything is read.
+/// Runs the workload and the final reads, reconnecting after errors. Then idles forever.
 pub(crate) async fn run(stage: Rc<Stage>, number: usize) -> turmoil::Result {
     let mut client = Client {
         stage,
@@ -71,7 +69,7 @@ impl Client {
         self.stage.say(&format!("client-{} {text}", self.number));
     }
 
-    /// Works on one connection; ends when everything was read a last time.
+    /// Runs the workload on one connection. Returns `Ok` once the final reads are done.
     async fn work(&mut self) -> anyhow::Result<()> {
         let router = next_u64() % ROUTERS as u64;
         let mut connection = Connection::open(&format!("router-{router}:{RESP_PORT}")).await?;
@@ -100,7 +98,8 @@ impl Client {
         self.read_all(&mut connection).await
     }
 
-    /// What is read last is judged by what all clients have done, so they have to know that.
+    /// Waits until all clients are idle, because the final reads are checked against all their
+    /// writes.
     async fn wait_for_the_others(&mut self) {
         let n_at_rest = &self.stage.n_at_rest;
         if !std::mem::replace(&mut self.is_at_rest, true) {
@@ -111,7 +110,7 @@ impl Client {
         }
     }
 
-    /// Writes what is there from the beginning, many keys at a time.
+    /// Loads the initial keys in batches.
     async fn fill(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         let n_keys = self.stage.plan.bulk_keys;
         while self.n_filled < n_keys {
@@ -169,7 +168,7 @@ impl Client {
         self.read(connection, &key).await
     }
 
-    /// Reads a register; an error says nothing.
+    /// Reads a register. A failed read is not added to the history.
     async fn read(&mut self, connection: &mut Connection, key: &str) -> anyhow::Result<()> {
         let called = self.stage.history.borrow_mut().tick();
         let answer = connection.call(&["GET", key]).await;
@@ -197,7 +196,7 @@ impl Client {
             _ => (1, connection.call(&["INCR", &key]).await),
         };
         let is_done = matches!(answer, Ok(Value::Integer(_)));
-        self.note(&format!("{by} more for {key}"), &format!("{answer:?}"), is_done);
+        self.note(&format!("increment {key} by {by}"), &format!("{answer:?}"), is_done);
         for left in (0..by).rev() {
             self.stage.history.borrow_mut().note_counter(&key, called, |token| match &answer {
                 Ok(Value::Integer(value)) => {
@@ -231,7 +230,7 @@ impl Client {
         answer.map(drop)
     }
 
-    /// A key that is written once and deleted for good.
+    /// Writes a new key and deletes it. The key is never written again.
     async fn write_and_delete(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         self.n_temporary += 1;
         let key = format!("temporary-{{{}-{}}}", self.number, self.n_temporary);
@@ -253,7 +252,7 @@ impl Client {
         Ok(())
     }
 
-    /// A key that is written once and expires soon, or does not.
+    /// Writes a new key with either a short or a long TTL.
     async fn write_with_expiry(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         self.n_temporary += 1;
         let key = format!("expiring-{{{}-{}}}", self.number, self.n_temporary);
@@ -287,7 +286,7 @@ impl Client {
         Ok(())
     }
 
-    /// The last look at everything; errors are not expected any more.
+    /// Does the final reads, after all faults have been healed.
     async fn read_all(&mut self, connection: &mut Connection) -> anyhow::Result<()> {
         let registers = self.stage.history.borrow().registers();
         let reads_bulk = self.number == 0;
@@ -303,8 +302,8 @@ impl Client {
         for key in deleted {
             self.read_absent(connection, &key).await?;
         }
-        // No clock is behind the one by which a key got its expiry; another client may have written
-        // one just now.
+        // Let the short TTLs expire, including any that another client has just set. By now, no
+        // clock is behind the one that computed a key's expiry time.
         sleep(Duration::from_millis(SOON_MS + SOON_MS / 2)).await;
         let expiring = self.stage.history.borrow().with_expiry();
         for key in expiring {
@@ -345,7 +344,7 @@ impl Client {
     }
 }
 
-/// Increments a counter twice in one transaction; its last value.
+/// Increments a counter twice in one transaction, and returns the last reply.
 async fn count_twice(connection: &mut Connection, key: &str) -> anyhow::Result<Value> {
     for words in [&["MULTI"][..], &["INCR", key], &["INCR", key]] {
         connection.call(words).await?;
@@ -356,7 +355,7 @@ async fn count_twice(connection: &mut Connection, key: &str) -> anyhow::Result<V
     })
 }
 
-/// An answer as [`judge::key_group`] takes it.
+/// Formats a reply as [`judge::key_group`] expects it.
 fn text_of(value: &Value) -> String {
     match value {
         Value::Simple(text) | Value::Bulk(Some(text)) => String::from_utf8_lossy(text).into_owned(),

@@ -1,5 +1,5 @@
-//! Shell. A coordinator, and what an operator does around it: it is told which servers there shall
-//! be, starts processes, and removes them when it may.
+//! Shell. A coordinator, driven as the operator would drive it: this module passes it the desired
+//! shards, starts their processes, and removes them when the coordinator allows it.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,10 +11,10 @@ use tokio::time::sleep;
 use super::directory::DirectoryStore;
 use crate::stage::{CLUSTER, Request, Stage};
 
-/// Between two attempts to start, and two reminders of what is wanted.
+/// Interval between attempts to start, and between updates of the desired shards.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Work that ends with its coordinator.
+/// A task that is aborted when its coordinator stops.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -23,7 +23,7 @@ impl Drop for Task {
     }
 }
 
-/// Runs until it crashes.
+/// Runs the coordinator while it is the leader, or until the simulation crashes the host.
 pub(crate) async fn run(stage: Rc<Stage>, number: usize) -> turmoil::Result {
     if stage.leader.get() != number {
         return std::future::pending().await;
@@ -31,14 +31,14 @@ pub(crate) async fn run(stage: Rc<Stage>, number: usize) -> turmoil::Result {
     let mut config = CoordinatorConfig::new(CLUSTER, stage.wish.borrow().clone());
     config.virtual_nodes = stage.plan.virtual_nodes;
     config.hash_tags = stage.plan.hash_tags_at_ms.is_none();
-    // One that has lost the lead ends as soon as it finds that out.
+    // A deposed leader keeps running until it finds that it has been superseded.
     while stage.leader.get() == number {
         lead(&stage, number, &config).await;
     }
     std::future::pending().await
 }
 
-/// Works until another coordinator has taken over, or has replaced the ring document.
+/// Runs until another coordinator takes over or replaces the ring document.
 async fn lead(stage: &Rc<Stage>, number: usize, config: &CoordinatorConfig) {
     stage.say(&format!("coordinator-{number} starts"));
     let coordinator = loop {
@@ -59,7 +59,7 @@ async fn lead(stage: &Rc<Stage>, number: usize, config: &CoordinatorConfig) {
     while coordinator.status().state != ClusterState::Superseded {
         let wanted = stage.wish.borrow().clone();
         if let Err(error) = coordinator.set_members(&wanted) {
-            tracing::debug!(%error, "the servers cannot be asked for yet");
+            tracing::debug!(%error, "cannot set the desired shards yet");
         }
         let now_ms = turmoil::sim_elapsed().unwrap_or_default().as_millis();
         if stage.plan.hash_tags_at_ms.is_some_and(|at_ms| now_ms >= at_ms.into()) {
@@ -69,7 +69,7 @@ async fn lead(stage: &Rc<Stage>, number: usize, config: &CoordinatorConfig) {
     }
 }
 
-/// Has processes started.
+/// Requests a process for each shard that the coordinator needs.
 async fn start_wanted(stage: Rc<Stage>, number: usize, coordinator: Coordinator) {
     let mut wanted = coordinator.watch_wanted();
     loop {
@@ -81,7 +81,7 @@ async fn start_wanted(stage: Rc<Stage>, number: usize, coordinator: Coordinator)
     }
 }
 
-/// Has processes and volumes removed.
+/// Requests the removal of the process and volume of each retired shard.
 async fn remove_retired(stage: Rc<Stage>, number: usize, coordinator: Coordinator) {
     let mut removable = coordinator.watch_removable();
     loop {
@@ -97,7 +97,7 @@ async fn remove_retired(stage: Rc<Stage>, number: usize, coordinator: Coordinato
     }
 }
 
-/// Only the one that leads has processes started and removed, as by a lease.
+/// Queues a request only if this coordinator is the leader, as if it were guarded by a lease.
 fn ask(stage: &Stage, number: usize, request: Request) {
     if stage.leader.get() == number {
         stage.requests.borrow_mut().push(request);

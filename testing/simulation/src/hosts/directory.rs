@@ -1,5 +1,5 @@
-//! Shell. What a Kubernetes API server is to ringkv: it keeps the ring document, replaces it by
-//! compare-and-swap, and tells where the servers are.
+//! Shell. Stands in for the Kubernetes API server: it stores the ring document, updates it by
+//! compare-and-swap, and serves the addresses of the shards.
 
 use std::rc::{Rc};
 use std::time::{Duration};
@@ -20,11 +20,9 @@ use tokio::sync::{watch};
 use super::{HTTP_PORT, any};
 use crate::stage::{Stage};
 
-/// Where it is.
 pub(crate) const URL: &str = "http://directory:5000";
-/// How long a question about what has not changed is held.
+/// How long a long poll waits for a change.
 const LONG_POLL: Duration = Duration::from_secs(1);
-/// How long an answer may take.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone)]
@@ -44,7 +42,7 @@ struct Swap {
     next: RingDocument,
 }
 
-/// Runs for ever.
+/// Serves the directory's HTTP API forever.
 pub(crate) async fn run(stage: Rc<Stage>) -> turmoil::Result {
     let kept = Kept { document: stage.document.clone(), servers: stage.directory.clone() };
     let routes = Router::new()
@@ -86,7 +84,7 @@ async fn swap(State(kept): State<Kept>, Json(swap): Json<Swap>) -> StatusCode {
     if is_swapped { StatusCode::OK } else { StatusCode::CONFLICT }
 }
 
-/// The ring document, as a coordinator keeps it there.
+/// A coordinator's store for the ring document, backed by the directory.
 #[derive(Clone)]
 pub(crate) struct DirectoryStore(HttpClient);
 

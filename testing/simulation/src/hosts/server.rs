@@ -1,4 +1,4 @@
-//! Shell. A server, while it has a disk.
+//! Shell. Runs a real shard on a simulated host.
 
 use std::net::{Ipv4Addr};
 use std::rc::{Rc};
@@ -12,7 +12,7 @@ use super::{HTTP_PORT, PEER_PORT, RESP_PORT, any};
 use crate::clock::{HostClock};
 use crate::stage::{CLUSTER, Stage};
 
-/// Runs until it crashes.
+/// Runs the shard until the simulation crashes the host. A host without a disk idles.
 pub(crate) async fn run(stage: Rc<Stage>, name: String) -> turmoil::Result {
     let Some(disk) = stage.disks.borrow().get(&name).cloned() else {
         return std::future::pending().await;
@@ -32,7 +32,7 @@ pub(crate) async fn run(stage: Rc<Stage>, name: String) -> turmoil::Result {
         window_bytes: stage.plan.chunk_bytes as u64 * 4,
         capture_bytes: stage.plan.capture_bytes,
         trim_delay: Duration::ZERO,
-        // A thread that sleeps between deletions would stop the simulation.
+        // Throttling would put the thread to sleep between deletions and stall the simulation.
         trim_records_per_second: u64::MAX,
         ..HandoffLimits::USUAL
     };
@@ -48,5 +48,5 @@ pub(crate) async fn run(stage: Rc<Stage>, name: String) -> turmoil::Result {
     };
     stage.say(&format!("{name} starts"));
     kvnode::simulated::run(&config, outside, std::future::pending()).await?;
-    Err(format!("{name} has ended by itself").into())
+    Err(format!("{name} exited unexpectedly").into())
 }
