@@ -1,4 +1,4 @@
-//! Shell. Puts a router together, and takes it down in order.
+//! Shell. Assembles a router, starts its threads, and shuts it down gracefully.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,33 +29,33 @@ use crate::table::Table;
 use crate::thread::Thread;
 use crate::{Config, Source};
 
-/// HTTP requests that wait for a data thread.
+/// Capacity of each data thread's queue of HTTP requests.
 const MAX_REQUESTS: usize = 1_024;
-/// How long the coordinator may take to tell the membership; it answers within a second.
+/// Timeout for a membership long poll. A healthy coordinator responds within a second.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
 
 /// A running router.
 #[derive(Debug)]
 pub struct Router {
-    /// Where RESP clients connect.
+    /// The address of the RESP listener.
     pub resp_address: SocketAddr,
-    /// Where HTTP clients connect.
+    /// The address of the HTTP listener.
     pub http_address: SocketAddr,
     leave: Drain,
     drain: Drain,
     parts: Vec<Part>,
 }
 
-/// How a thread, or what ran on one, ended; none where it panicked.
+/// Receives the result of a thread or its main task. Closes without a value if that panicked.
 type Part = oneshot::Receiver<anyhow::Result<()>>;
 
 impl Router {
     /// Opens the ports and starts the threads.
     ///
     /// # Errors
-    /// Where a port cannot be had or the coordinator's URL is not one.
+    /// Fails if a port cannot be bound or the coordinator URL is invalid.
     pub fn start(config: Config) -> anyhow::Result<Self> {
-        // Beside the way over a network, waking up is not worth a processor.
+        // Busy polling is only worth a CPU if no network latency dwarfs the wakeup time.
         let stays_awake = config.resp_address.ip().is_loopback()
             && std::thread::available_parallelism().is_ok_and(|processors| processors.get() > 1);
         Self::start_with(config, |number, data| {
@@ -77,15 +77,15 @@ impl Router {
         Ok(Self { resp_address, http_address, leave, drain, parts })
     }
 
-    /// Says at `/readyz` that no more clients shall be sent here; those that come are served.
+    /// Makes `/readyz` fail so that load balancers remove the router. New clients are still served.
     pub fn leave(&self) {
         self.leave.start();
     }
 
-    /// Takes no more clients, lets the commands at hand finish, for a bounded time, and ends.
+    /// Stops accepting clients, waits a bounded time for pending commands, and stops all threads.
     ///
     /// # Errors
-    /// Where a thread failed.
+    /// Fails if a thread returned an error or panicked.
     pub fn stop(self) -> anyhow::Result<()> {
         self.leave.start();
         self.drain.start();
@@ -98,7 +98,7 @@ impl Router {
     }
 }
 
-/// What a router is made of: its ports are taken, nothing runs yet.
+/// An assembled router whose ports are bound but whose threads have not started.
 pub(crate) struct Parts {
     resp_address: SocketAddr,
     http_address: SocketAddr,
@@ -111,11 +111,11 @@ pub(crate) struct Parts {
 pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
     config.clients_max = open_files::at_most(config.clients_max, Purpose::Clients);
     let (source, administration) = source(&config)?;
-    anyhow::ensure!(config.threads > 0, "a router needs one data thread at least");
+    anyhow::ensure!(config.threads > 0, "a router needs at least one data thread");
     let http_listener = bind_alone(config.http_address, "HTTP")?;
     let http_address = http_listener.local_addr()?;
     let listeners = bind_shared(config.resp_address, config.threads)?;
-    let resp_address = listeners.first().context("a listener")?.local_addr()?;
+    let resp_address = listeners.first().context("no RESP listener")?.local_addr()?;
     config.resp_address = resp_address;
 
     let config = Arc::new(config);
@@ -152,7 +152,7 @@ pub(crate) fn assemble(mut config: Config) -> anyhow::Result<Parts> {
     Ok(Parts { resp_address, http_address, leave, drain, data, control })
 }
 
-/// The work of the control thread.
+/// The control thread, which maintains the routing table and serves HTTP.
 pub(crate) struct Control {
     config: Arc<Config>,
     source: MembershipSource,
@@ -163,13 +163,13 @@ pub(crate) struct Control {
 }
 
 impl Control {
-    /// Runs until the router ends. Must be inside a `LocalSet`.
+    /// Runs until the router shuts down. Must be called inside a `LocalSet`.
     pub(crate) async fn run(self) -> anyhow::Result<()> {
         let Self { config, source, tables, http_listener, api, drain } = self;
         let drain_wait = config.drain_wait;
         tokio::task::spawn_local(crate::control::run(source, tables.clone(), config));
         http::serve(http_listener, api, drain, drain_wait).await?;
-        // The last commands of the data threads may wait for a new leader or owner.
+        // Keep updating the table: draining commands may still need a new leader or owner.
         let _ = tokio::time::timeout(drain_wait, tables.closed()).await;
         Ok(())
     }
@@ -179,7 +179,7 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
     match &config.source {
         Source::Coordinator(url) => {
             let address = address_of(url).with_context(|| {
-                format!("the coordinator's URL: {url:?} is not of the form http://host:port")
+                format!("the coordinator URL {url:?} is not of the form http://host:port")
             })?;
             let client = NodeClient::new(MEMBERSHIP_WAIT).with_token(config.access.token.as_ref());
             let administration = Administration::Coordinator(url_of(&address));
@@ -197,46 +197,46 @@ fn source(config: &Config) -> anyhow::Result<(MembershipSource, Administration)>
     }
 }
 
-/// Runs a router until the process is asked to stop; with `stdin_too` also until standard input
-/// ends. It goes on for the drain delay of the configuration, unless it is asked again.
+/// Runs a router until a shutdown signal arrives or, with `stdin_too`, standard input closes. The
+/// router then keeps serving for [`Config::drain_delay`], unless a second signal arrives.
 ///
 /// # Errors
-/// Where it cannot be started or fails.
+/// Fails if the router cannot start or one of its threads fails.
 pub fn run(config: Config, stdin_too: bool) -> anyhow::Result<()> {
     let delay = config.drain_delay;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    // Whoever sees a port open may ask for the end.
+    // Install the signal handlers first: a signal may arrive as soon as a port is open.
     let mut shutdown = runtime.block_on(async { Shutdown::listen(stdin_too) })?;
     let router = Router::start(config)?;
-    tracing::info!(resp = %router.resp_address, http = %router.http_address, "router serves");
+    tracing::info!(resp = %router.resp_address, http = %router.http_address, "router started");
     runtime.block_on(async {
         let reason = shutdown.asked().await;
-        tracing::info!(?reason, delay_ms = delay.as_millis(), "router stops");
+        tracing::info!(?reason, delay_ms = delay.as_millis(), "router stopping");
         router.leave();
         tokio::select! {
             () = tokio::time::sleep(delay) => {}
-            _ = shutdown.asked() => tracing::info!("router stops at once"),
+            _ = shutdown.asked() => tracing::info!("skipping the drain delay"),
         }
     });
     router.stop()
 }
 
-/// Runs a router until `stopped`, with the clients on these threads, which servers of this process
-/// may share. There have to be as many as the configuration says.
+/// Runs a router until `stopped` resolves, serving clients on a pool that shards in this process
+/// may share. The size of the pool must equal [`Config::threads`].
 ///
 /// # Errors
-/// Where it cannot be started or fails.
+/// Fails if the router cannot start or one of its threads fails.
 pub fn run_beside_others(
     config: Config,
     threads: &LocalPoolHandle,
     stopped: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    anyhow::ensure!(config.threads == threads.num_threads(), "a thread has one listener");
+    anyhow::ensure!(config.threads == threads.num_threads(), "the thread pool has the wrong size");
     let runtime = tokio::runtime::Builder::new_current_thread().build()?;
     let router = Router::start_with(config, |number, data| {
         let (sender, ended) = oneshot::channel();
         let serve = async move || {
-            // Whoever started this waits for it.
+            // The receiver is only dropped if nobody needs the result.
             let _ = sender.send(data.serve().await);
         };
         threads.spawn_pinned_by_idx(serve, number);
@@ -246,7 +246,7 @@ pub fn run_beside_others(
     router.stop()
 }
 
-/// Does some work on a thread of its own.
+/// Runs `work` on a new thread with a single-threaded runtime.
 fn spawn<W>(name: String, work: impl FnOnce() -> W + Send + 'static) -> anyhow::Result<Part>
 where
     W: Future<Output = anyhow::Result<()>> + 'static,
@@ -256,13 +256,13 @@ where
     let run = move || {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.context("start a runtime");
-        // As a task: what a `LocalSet` runs by itself is polled whenever any of its tasks is.
+        // Spawn a task, because a `LocalSet` polls its main future whenever any task wakes.
         let task = async { tokio::task::spawn_local(work()).await? };
         let result = runtime.and_then(|runtime| LocalSet::new().block_on(&runtime, task));
         if let Err(error) = &result {
             tracing::error!(thread = shown, "{error:#}");
         }
-        // Whoever started this waits for it.
+        // The receiver is only dropped if nobody needs the result.
         let _ = sender.send(result);
     };
     std::thread::Builder::new().name(name).spawn(run).context("start a thread")?;
@@ -273,9 +273,9 @@ fn bind_alone(address: SocketAddr, what: &str) -> anyhow::Result<Listening> {
     listen(address, Sharing::Alone).with_context(|| cannot_listen(address, what))
 }
 
-/// One listener for each thread, all on one port: the system spreads connections over them.
+/// Binds one listener per thread to the same port. The kernel balances connections across them.
 fn bind_shared(address: SocketAddr, count: usize) -> anyhow::Result<Vec<Listening>> {
-    // Another process of the same user could share the port unnoticed; so it is first taken alone.
+    // Bind exclusively first, or another process of this user could share the port unnoticed.
     let address = bind_alone(address, "RESP")?.local_addr()?;
     let shared = || listen(address, Sharing::Shared);
     (0..count).map(|_| shared().with_context(|| cannot_listen(address, "RESP"))).collect()

@@ -1,7 +1,7 @@
-//! Shell. Keeps a data thread awake while a single client sends command after command.
+//! Shell. Busy-polls on a data thread while a single client sends back-to-back commands.
 //!
-//! Otherwise the thread sleeps twice for each of them, and each time an idle processor has to be
-//! woken. With a pipeline or several clients, the servers have better use for that processor.
+//! Otherwise the thread would sleep twice per command, and each wakeup of an idle CPU adds latency.
+//! With pipelining or several clients, the CPU is better left to the shards.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,27 +9,28 @@ use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
-/// Commands within this time follow each other closely. So long the next one is waited for.
+/// Longest gap between back-to-back commands, and thus how long to poll for the next one.
 const CLOSELY: Duration = Duration::from_micros(250);
-/// So many have to, which does not happen by chance.
+/// Back-to-back commands needed to start polling; enough to rule out coincidence.
 const MIN_STREAK: u8 = 8;
-/// Whoever keeps the processor for so long has other work than the client's command.
+/// A yield that takes this long means that the CPU has work other than this client's command.
 const DISPLACED: Duration = Duration::from_millis(1);
-/// Then the thread sleeps as usual, for so many times as long: a sleeper gets its turn sooner.
+/// After a slow yield, polling pauses for this multiple of the yield's duration, because the kernel
+/// schedules a sleeping thread sooner.
 const REST_FACTOR: u32 = 20;
 const MAX_REST: Duration = Duration::from_secs(1);
 
-/// See the module.
+/// Detects a streak of back-to-back commands from one client.
 #[derive(Default)]
 pub(crate) struct Awake {
-    /// Which client was heard last, and when.
+    /// The client that sent input most recently, and when.
     last: Cell<Option<(u64, Instant)>>,
     streak: Cell<u8>,
     began: Notify,
 }
 
 impl Awake {
-    /// Something has arrived from this client, which now has so many commands under way.
+    /// Records input from `client`, which now has `in_flight` commands in flight.
     pub(crate) fn heard(&self, client: u64, in_flight: usize, now: Instant) {
         let last = self.last.replace(Some((client, now)));
         let follows =
@@ -44,7 +45,8 @@ impl Awake {
         self.streak.get() >= MIN_STREAK && self.last.get().is_some_and(|(_, at)| now < at + CLOSELY)
     }
 
-    /// Runs until it is dropped. The clock is that of [`Awake::heard`], and must go by itself.
+    /// Polls during streaks until dropped. `now` must be the clock used for [`Awake::heard`], and
+    /// must advance in real time.
     pub(crate) async fn keep(&self, now: impl Fn() -> Instant) {
         loop {
             let before = now();
@@ -52,11 +54,11 @@ impl Awake {
                 self.began.notified().await;
                 continue;
             }
-            // The server or the client may be waiting for this very processor.
+            // The shard or the client may be waiting for this CPU.
             std::thread::yield_now();
             let away = now() - before;
             if away < DISPLACED {
-                // Has the runtime look at its sockets without sleeping.
+                // Makes the runtime poll its sockets without blocking.
                 tokio::task::yield_now().await;
             } else {
                 sleep((away * REST_FACTOR).min(MAX_REST)).await;
@@ -71,7 +73,7 @@ mod tests {
 
     use super::*;
 
-    /// After commands of so many clients in turn; with the time of the last.
+    /// Simulates commands from `clients` clients in turn. Also returns the time of the last one.
     fn after(clients: u64, in_flight: usize, pause: Duration) -> (Awake, Instant) {
         let (awake, mut now) = (Awake::default(), Instant::now());
         for command in 0..300 {
@@ -82,7 +84,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_single_quick_client_without_a_pipeline_is_waited_for() {
+    fn polls_only_for_a_single_fast_unpipelined_client() {
         let short = CLOSELY / 2;
         for (clients, in_flight, pause, expected) in [
             (1, 1, short, true),
@@ -97,7 +99,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_thread_sleeps_when_the_client_is_silent() {
+    async fn stops_polling_when_the_client_goes_idle() {
         let (awake, last) = after(1, 1, Duration::ZERO);
         let (now, looks) = (Cell::new(last), Cell::new(0));
         let mut keeping = std::pin::pin!(awake.keep(|| {

@@ -1,11 +1,10 @@
-//! Shell. One client: its commands in order, where each of them is, its answers, and its
-//! connection.
+//! Shell. The state of one client: its connection, its pending commands, and their replies.
 //!
-//! Answers go out in the order of the commands. When a command was refused or cannot be sent, the
-//! client stalls: nothing new is sent until all that is under way is answered; then what has to be
-//! sent again goes first, in order, by the newest table. So commands on one key keep their order
-//! across every change of its server. The same holds when the table changes while commands are
-//! under way.
+//! Replies are written in command order. When a command is refused or cannot be sent, the client
+//! stalls: it sends nothing new until every request in flight has a reply, and then resends the
+//! waiting commands in order, using the newest routing table. It also stalls if the table changes
+//! while requests are in flight. Commands on one key therefore stay in order when the key moves to
+//! another shard.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -35,25 +34,25 @@ use pipeline::Pipeline;
 use retry::Retry;
 pub(crate) use slot::{Slot, Work, enter_database};
 
-/// Growth of a client's unwritten replies that triggers the next check of its memory.
+/// Growth of a client's unwritten replies, in bytes, that triggers the next memory check.
 const MEMORY_CHECK_BYTES: usize = 1024 * 1024;
-/// Unsent answers from which on writing them may let the client send more.
+/// Output size at which a flush also wakes the client's task, since it may relieve backpressure.
 const MUCH_OUTPUT: usize = 64 * 1024;
 
-/// What became of a command, or of a part of one.
+/// The result of sending a command, or one part of it, to a shard.
 #[derive(Debug)]
 pub(crate) enum Outcome {
-    /// It has this answer.
+    /// The request completed with this reply.
     Reply(Bytes),
-    /// Nothing of it was applied, or it only reads: it is to be sent again.
+    /// The request is safe to resend, because it was not applied or is read-only.
     Retry(WaitReason),
 }
 
-/// A client of a data thread.
+/// A client served by one data thread.
 pub(crate) struct Client {
     pub(crate) core: RefCell<Core>,
     pub(crate) waker: RefCell<Waker>,
-    /// Whether it is in a list of clients to flush.
+    /// Whether the client is already queued for a flush.
     to_flush: Cell<bool>,
 }
 
@@ -67,14 +66,14 @@ pub(crate) struct Core {
     pub(crate) retry: Retry,
     /// The generation of the table that routed the commands in flight.
     pub(crate) generation: u64,
-    /// The hash tag setting with which the commands in the pipeline were hashed.
+    /// The hash tag setting used to hash the commands in the pipeline.
     pub(crate) hash_tags: HashTags,
-    /// Whether its command may be sent on a range that is refused to others. A step of a rename
-    /// must not wait behind the commands that wait for that rename.
+    /// Whether the command may be sent to a range that is blocked for other clients. A rename step
+    /// must not queue behind the commands that are waiting for that rename.
     pub(crate) overtakes: bool,
-    /// Its share of the memory budget for all clients.
+    /// This client's share of the memory budget for all clients.
     share: Share,
-    /// Bytes of unwritten replies above which [`Core::check_memory`] is due.
+    /// Size of the unwritten replies, in bytes, that triggers the next [`Core::check_memory`].
     check_memory_at: usize,
 }
 
@@ -86,7 +85,7 @@ impl Client {
         let (peer, local) = sink.addresses();
         let mut session =
             Session::new(thread.next_client_id(), peer, local, thread.clock.unix_ms());
-        // Who asks over HTTP has shown the password there.
+        // Only RESP clients log in here; the HTTP layer authenticates its own clients.
         if matches!(sink, Sink::Stream(_)) && thread.config.access.password.is_some() {
             session = session.locked();
         }
@@ -107,13 +106,13 @@ impl Client {
         Rc::new(Self { core: RefCell::new(core), waker, to_flush: Cell::new(false) })
     }
 
-    /// Has the client's task go on.
+    /// Wakes the client's task.
     pub(crate) fn wake(&self) {
         self.waker.borrow().wake_by_ref();
     }
 
-    /// An answer for a command of the client. True if the client is to be flushed and was not yet
-    /// going to be.
+    /// Delivers the outcome of a request. Returns true if the caller must queue the client for a
+    /// flush.
     pub(crate) fn complete(&self, sequence: u64, part: u32, outcome: Outcome) -> bool {
         let mut core = self.core.borrow_mut();
         let was_full = core.is_full();
@@ -129,7 +128,7 @@ impl Client {
         !core.connection.output.is_empty() && !self.to_flush.replace(true)
     }
 
-    /// Keeps the command of this number among those that took long.
+    /// Adds the command with this sequence number to the slow log.
     #[cold]
     pub(crate) fn note_slow(&self, sequence: u64, took: Duration) {
         let core = &mut *self.core.borrow_mut();
@@ -147,8 +146,8 @@ impl Client {
         });
     }
 
-    /// Writes what is ready, as far as the client takes it. While more is under way its task does
-    /// that, after the answers of other servers that have arrived by now: one write for all.
+    /// Writes the replies that are ready. If more requests are in flight, leaves that to the
+    /// client's task, so that replies from several shards share one write.
     pub(crate) fn flush(&self) {
         self.to_flush.set(false);
         let mut core = self.core.borrow_mut();
@@ -191,8 +190,8 @@ impl Core {
                     return self.done(place, reply);
                 }
                 slot.park(why, now);
-                // What goes alone stalls its client all the time, and pauses between attempts all
-                // the same.
+                // A command that runs exclusively keeps its client stalled throughout, but must
+                // still back off between attempts.
                 if !self.retry.is_stalled() || slot.goes_alone() {
                     self.retry.refused(now);
                 }
@@ -200,12 +199,12 @@ impl Core {
         }
     }
 
-    /// The command at this place has its answer.
+    /// Completes the command at this pipeline position.
     pub(crate) fn done(&mut self, place: usize, reply: Bytes) {
         self.pipeline.complete(place, reply, &mut self.connection.output);
     }
 
-    /// Queues a reply that is known at once behind the replies to all earlier commands.
+    /// Queues an immediate reply behind the replies to all earlier commands.
     pub(crate) fn push_reply(&mut self, writer: impl FnOnce(&mut BytesMut)) {
         if self.pipeline.is_empty() {
             return self.connection.output.write(writer);
@@ -215,7 +214,7 @@ impl Core {
         self.pipeline.push_reply(self.session.protocol(), reply.freeze());
     }
 
-    /// Writes as much output as the client takes.
+    /// Writes as much output as the socket accepts.
     pub(crate) fn flush(&mut self, cx: &mut Context<'_>) {
         self.connection.flush(self.pipeline.is_empty(), &self.thread.counters, cx);
         if self.connection.write_failed() && planted::is(Bug::CloseDropsCommands) {
@@ -229,7 +228,7 @@ impl Core {
         self.pipeline = Pipeline::default();
     }
 
-    /// Whether the last reply has been written, and no command will follow.
+    /// Whether the last reply has been written and no further command can arrive.
     pub(crate) fn is_over(&self) -> bool {
         !self.connection.is_open()
             && !self.retry.is_stalled()
@@ -237,12 +236,12 @@ impl Core {
             && self.connection.output.is_empty()
     }
 
-    /// Whether the replies to everything that has arrived are written.
+    /// Whether the replies to all received commands have been written.
     pub(crate) fn is_idle(&self) -> bool {
         self.pipeline.is_empty() && self.connection.is_idle()
     }
 
-    /// Whether the client is stalled, and no longer waits for a reply.
+    /// Whether the client is stalled and has nothing in flight.
     pub(crate) fn may_retry(&self) -> bool {
         self.retry.is_stalled() && self.in_flight.count() == 0
     }
@@ -255,7 +254,7 @@ impl Core {
             || self.reply_bytes() >= config.output_bytes_pause
     }
 
-    /// Whether input that is read now has to wait before it is decoded.
+    /// Whether newly read input must wait before it is decoded.
     pub(crate) fn is_held_up(&self) -> bool {
         self.retry.is_stalled() || self.is_full()
     }
@@ -288,12 +287,12 @@ impl Core {
         let reason = match self.share.keep(kept, || now, cx.waker()) {
             Err(excess) => excess.to_string(),
             Ok(_) if self.reply_bytes() > output_bytes_max => {
-                format!("its answers are over the limit of {output_bytes_max} bytes")
+                format!("its replies are over the limit of {output_bytes_max} bytes")
             }
             Ok(until) => return Ok(until),
         };
         let client = self.session.client_address();
-        tracing::warn!(client, ?kept, reason, "a client is disconnected");
+        tracing::warn!(client, ?kept, reason, "disconnected a client");
         self.thread.counters.clients_disconnected.add(1);
         self.close();
         Err(Disconnected)

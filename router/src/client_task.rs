@@ -1,4 +1,4 @@
-//! Shell. The task of one client: reads, has commands sent, writes answers.
+//! Shell. The task that serves one client: reads commands, dispatches them, and writes replies.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -16,22 +16,22 @@ use crate::client::{Client, Core, Disconnected, Sink};
 use crate::dispatch::Turn;
 use crate::worker::Worker;
 
-/// Reads before other tasks get their turn.
+/// Maximum number of reads before the task yields.
 const MAX_ROUNDS: usize = 8;
 
-/// Serves a RESP connection until its end.
+/// Serves a RESP connection until it closes.
 pub(crate) async fn serve(stream: TcpStream, worker: Rc<Worker>) {
     let client = Client::new(Sink::Stream(stream), &worker.thread);
     run(&client, &worker).await;
     worker.thread.client_ended();
 }
 
-/// Executes one command that came over no RESP connection. Returns `None` if it gets no reply.
+/// Executes one command outside any RESP connection. Returns `None` if it gets no reply.
 pub(crate) async fn submit(database: u8, command: Command, worker: &Rc<Worker>) -> Option<Bytes> {
     run_once(database, worker, |core, turn| core.accept(command, turn)).await
 }
 
-/// The same for a step of a rename.
+/// Like [`submit`], but for one step of a rename.
 pub(crate) async fn submit_step(request: &Request, worker: &Rc<Worker>) -> Option<Bytes> {
     run_once(request.rename.database, worker, |core, turn| core.accept_step(request, turn)).await
 }
@@ -58,7 +58,7 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     worker.client_began(id, client);
     let (mut timer, mut has_looked) = (None, false);
     while !poll_fn(|cx| poll(client, worker, &mut timer, has_looked, cx)).await {
-        // More may have arrived than the runtime has looked for.
+        // Let the runtime poll the socket again, in case more input has arrived.
         tokio::task::yield_now().await;
         has_looked = true;
     }
@@ -70,8 +70,8 @@ async fn run(client: &Rc<Client>, worker: &Rc<Worker>) {
     worker.client_ended(id);
 }
 
-/// Ready when the client has ended: true; or when it seems that nothing of it is unanswered and it
-/// is to end at such a moment: false.
+/// Returns `Ready(true)` when the client is finished. Returns `Ready(false)` if it appears idle
+/// during shutdown; the caller then yields and polls again to confirm that.
 fn poll(
     client: &Rc<Client>,
     worker: &Rc<Worker>,
@@ -96,7 +96,7 @@ fn poll(
             return Poll::Ready(true);
         }
         if was_full && !core.is_full() {
-            // Commands that have arrived may have waited for that.
+            // Buffered commands may have been waiting for this room.
             continue;
         }
         if core.is_over() {
@@ -128,7 +128,7 @@ fn poll(
     Poll::Pending
 }
 
-/// True when a stalled client is to try again now, or `until` has come.
+/// Returns true if a stalled client should retry now, or the deadline `until` has passed.
 fn poll_timer(
     core: &Core,
     until: Option<Instant>,

@@ -1,24 +1,23 @@
-//! Pure. What a router is told at its start, every bound included.
+//! Pure. The router's startup configuration, including its limits and timeouts.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::Access;
 
-/// Bytes in a mebibyte.
 const MIB: usize = 1024 * 1024;
 
-/// Where a router learns of the ring and of the servers.
+/// Where the router gets the ring document and the shard addresses.
 #[derive(Clone, Debug)]
 pub enum Source {
-    /// The coordinator, as `http://host:port`; administration goes to it, too.
+    /// The coordinator, as `http://host:port`. Admin requests are forwarded to it too.
     Coordinator(String),
-    /// A KvCluster, and the endpoints of its servers.
+    /// A KvCluster and the endpoints of its storage pods.
     #[cfg(feature = "kubernetes")]
     Kubernetes {
-        /// Which one.
+        /// The namespace and name of the KvCluster.
         cluster: crd::api::ClusterName,
-        /// The API server, for tests and tools; else that of the pod or of KUBECONFIG.
+        /// Overrides the API server from the pod or KUBECONFIG, for tests and tools.
         api_server: Option<axum::http::Uri>,
     },
 }
@@ -33,56 +32,56 @@ impl From<crd::api::ClusterName> for Source {
 /// The configuration of one router process.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// Where RESP clients connect. Port 0 takes any free port.
+    /// The RESP listen address. Port 0 picks a free port.
     pub resp_address: SocketAddr,
-    /// Where HTTP clients connect. Port 0 takes any free port.
+    /// The HTTP listen address. Port 0 picks a free port.
     pub http_address: SocketAddr,
-    /// Where the ring and the addresses of the servers come from.
+    /// The source of the ring document and the shard addresses.
     pub source: Source,
-    /// Who may talk to it, and what it shows servers.
+    /// The password required of clients, and the token presented to shards.
     pub access: Access,
-    /// Data threads. Each has its own listener and its own connection to every server.
+    /// Number of data threads. Each has its own listener and its own connection to every shard.
     pub threads: usize,
-    /// RESP clients at a time, over all threads; one more is told so and disconnected.
+    /// Maximum number of RESP clients over all threads. Excess clients get an error and are closed.
     pub clients_max: usize,
-    /// Commands of one client that are read and not yet answered; then reading pauses.
+    /// Number of pending commands at which the router stops reading from a client.
     pub pipeline_commands_max: usize,
-    /// Bytes of such commands of one client; then reading pauses. One command always fits.
+    /// Bytes of pending commands at which reading from a client stops. One command always fits.
     pub pipeline_bytes_max: usize,
-    /// Unsent answer bytes of one client from which on no more of its commands are executed.
+    /// Bytes of unsent replies at which the router stops executing a client's commands.
     pub output_bytes_pause: usize,
-    /// Bytes of commands that are read from one client meanwhile, for it may read only when it has
-    /// sent everything.
+    /// Bytes of input to read ahead while execution is paused, because a client may read its
+    /// replies only after it has sent a whole pipeline.
     pub ahead_bytes_max: usize,
-    /// How long a client that has sent so much may read nothing before it is disconnected.
+    /// How long a client with a full read-ahead buffer may read nothing before it is disconnected.
     pub unread_wait: Duration,
-    /// Unsent answer bytes of one client at which it is disconnected.
+    /// Bytes of unsent replies above which disconnected a client.
     pub output_bytes_max: usize,
-    /// Commands without an answer and answers that are not read, in bytes, over all clients; then
-    /// the client is disconnected that leaves the most unread.
+    /// Limit on pending commands and unread replies over all clients, in bytes. When it is
+    /// exceeded, the client with the most unread output is disconnected.
     pub clients_bytes_max: usize,
-    /// Unsent command bytes for one server, per data thread, from which on commands for it wait.
+    /// Bytes of unsent commands per shard connection at which further commands have to wait.
     pub upstream_queue_bytes_max: usize,
-    /// The longest value, in bytes, over RESP and HTTP.
+    /// Maximum size of a value, in bytes, over both RESP and HTTP.
     pub value_bytes_max: usize,
-    /// The longest answer of a server, in bytes. A longer one ends a connection that all clients
-    /// share, so this is above every limit that a server can have.
+    /// Maximum size of a shard's reply, in bytes. A larger reply closes a connection that clients
+    /// share, so this must exceed any limit that a shard can be configured with.
     pub reply_bytes_max: usize,
-    /// The most bytes of keys that one KEYS may answer.
+    /// Maximum total size of the keys in a KEYS reply, in bytes.
     pub keys_reply_bytes_max: usize,
-    /// How long to wait for a connection to a server, or for its next answer.
+    /// Timeout for connecting to a shard, and for its next reply.
     pub server_wait: Duration,
-    /// How long a command may wait for a range that is being handed over or has no known owner.
+    /// How long a command may wait for a range that is being handed off or has no known owner.
     pub refusal_wait: Duration,
-    /// How long new clients are still taken at the end of the process, while `/readyz` says that
-    /// it is leaving: until nobody sends any more.
+    /// How long the router keeps accepting clients at shutdown while `/readyz` fails, so that load
+    /// balancers have time to remove it.
     pub drain_delay: Duration,
-    /// How long clients' unfinished commands may take at the end of the process.
+    /// How long pending commands may take to finish at shutdown.
     pub drain_wait: Duration,
 }
 
 impl Config {
-    /// The documented defaults for these addresses, with as many threads as there are processors.
+    /// Creates a configuration with the documented defaults and one data thread per CPU.
     pub fn new(resp_address: SocketAddr, http_address: SocketAddr, source: Source) -> Self {
         Self {
             resp_address,

@@ -1,5 +1,5 @@
-//! Shell. The control thread's work: learns the membership and what each server claims, and
-//! publishes the table that follows.
+//! Shell. Follows the membership and the ranges that each shard claims, and publishes the resulting
+//! routing table. Runs on the control thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +18,18 @@ use crate::table::{Node, Table};
 
 mod watcher;
 
-/// Pause after a failure of the source of memberships: at first, and at most.
+/// Initial and maximum delay before retrying the membership source or a shard watch.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(1));
-/// News that may wait.
+/// Capacity of the update queue.
 const MAX_NEWS: usize = 256;
 
-/// Something learnt.
+/// A change to one of the routing table's inputs.
 pub(crate) enum News {
     Membership(Membership),
     View(NodeView),
 }
 
-/// Runs until the thread ends. Must be inside a `LocalSet`.
+/// Keeps the table up to date until the thread exits. Must be called inside a `LocalSet`.
 pub(crate) async fn run(
     source: MembershipSource,
     tables: watch::Sender<Arc<Table>>,
@@ -50,7 +50,7 @@ pub(crate) async fn run(
             let changed = **published != table;
             if changed {
                 let (ring_epoch, ranges) = (table.ring_epoch, table.owners.len());
-                tracing::debug!(ring_epoch, ranges, "another table");
+                tracing::debug!(ring_epoch, ranges, "routing table changed");
                 *published = Arc::new(table);
             }
             changed
@@ -58,7 +58,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Passes on every membership; keeps the last one while the source is away.
+/// Forwards each new membership. The last one stays in effect while the source is unavailable.
 async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
     let mut known: Option<Membership> = None;
     let mut pause = BACKOFF.0;
@@ -71,7 +71,7 @@ async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
                 if is_older(&membership, known.as_ref()) {
                     tracing::warn!(
                         epoch = membership.document.epoch,
-                        "ignoring a membership of another cluster or of an older ring"
+                        "ignoring a membership from another cluster or an older epoch"
                     );
                     sleep(BACKOFF.1).await;
                     continue;
@@ -84,8 +84,8 @@ async fn follow(mut source: MembershipSource, news: mpsc::Sender<News>) {
             Err(error) => {
                 if !std::mem::replace(&mut reported, true) {
                     match &known {
-                        Some(_) => tracing::warn!(%error, "keeping the last known servers"),
-                        None => tracing::warn!(%error, "no servers are known yet"),
+                        Some(_) => tracing::warn!(%error, "keeping the last known shards"),
+                        None => tracing::warn!(%error, "no shards are known yet"),
                     }
                 }
                 if !source.backs_off() {
@@ -126,7 +126,7 @@ impl Known {
         }
     }
 
-    /// Has every server watched whose volume is known.
+    /// Keeps one watcher running for each shard in the table whose incarnation is known.
     fn watch(&mut self, table: &Table, sender: &mpsc::Sender<News>, config: &Arc<Config>) {
         self.watchers.retain(|(node, _)| table.nodes.contains(node));
         for node in table.nodes.iter().filter(|node| node.incarnation.is_some()) {

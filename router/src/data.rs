@@ -1,4 +1,4 @@
-//! Shell. The body of a data thread: takes connections, follows the table, ends in order.
+//! Shell. A data thread's main loop: accepts connections, installs routing tables, and drains.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -23,28 +23,28 @@ use crate::table::Table;
 use crate::thread::Thread;
 use crate::worker::Worker;
 
-/// A command from another thread, and where its answer goes.
+/// A command from the HTTP server, and the channel for its reply.
 pub(crate) type Request = (Command, oneshot::Sender<Bytes>);
 
-/// A data thread, and what reaches it.
+/// A data thread's state, listener and input channels.
 pub(crate) struct DataThread {
     pub(crate) thread: Thread,
     pub(crate) listener: Listening,
     pub(crate) tables: watch::Receiver<Arc<Table>>,
     pub(crate) requests: mpsc::Receiver<Request>,
-    /// New scripts for the cluster to keep, on the one thread that does background work.
+    /// New scripts to store in the cluster. Set only on the thread that runs background work.
     pub(crate) new_scripts: Option<mpsc::Receiver<Bytes>>,
     pub(crate) drain: DrainToken,
-    /// See [`crate::awake`]. Only for a thread of its own, in real time.
+    /// Enables busy polling ([`crate::awake`]). Requires a dedicated thread and a real clock.
     pub(crate) stays_awake: bool,
 }
 
 impl DataThread {
-    /// Runs until it is told to end and its clients are served. Must be inside a `LocalSet`.
+    /// Serves clients until the drain completes. Must be called inside a `LocalSet`.
     pub(crate) async fn serve(self) -> anyhow::Result<()> {
         let Self { thread, listener, tables, requests, new_scripts, drain, stays_awake } = self;
         let worker = Worker::new(thread);
-        let listener = TcpListener::from_std(listener).context("use the listener")?;
+        let listener = TcpListener::from_std(listener).context("register the RESP listener")?;
         let following = spawn_local(follow_tables(tables, Rc::clone(&worker)));
         let keeping = new_scripts.map(|new| {
             let scripts = script_keeper::keep_all(new, Rc::clone(&worker));
@@ -77,14 +77,14 @@ impl DataThread {
             end_busy.end_clients();
         });
         let served = async {
-            // Requests end when the HTTP server is gone.
+            // The request channel closes when the HTTP server has stopped.
             let _ = requests.await;
             worker.wait_for_clients().await;
         };
         if tokio::time::timeout_at(limit, served).await.is_err() {
-            tracing::warn!("some clients' commands were not answered in time");
+            tracing::warn!("the drain timed out with commands still pending");
         }
-        // Others may go on with this thread.
+        // The thread may be shared and outlive the router, so stop our tasks explicitly.
         following.abort();
         keeping.inspect(|keeping| keeping.abort());
         worker.leave_servers();
@@ -122,7 +122,7 @@ async fn take_requests(mut requests: mpsc::Receiver<Request>, worker: Rc<Worker>
     while let Some((command, reply)) = requests.recv().await {
         let worker = Rc::clone(&worker);
         spawn_local(async move {
-            // The HTTP client may be gone, and nobody else wants the reply.
+            // The HTTP client may have gone away, in which case nobody needs the reply.
             client_task::submit(0, command, &worker).await.map(|bytes| reply.send(bytes))
         });
     }

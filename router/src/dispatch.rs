@@ -1,4 +1,4 @@
-//! Shell. Takes a client's commands in order and sends them on.
+//! Shell. Dispatches a client's commands in order: executes them locally or sends them to shards.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -25,7 +25,7 @@ use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
 use crate::worker::{Owned, Worker};
 
-const ONE_DATABASE: &str = "ERR there is database 0 alone until every server has been upgraded";
+const ONE_DATABASE: &str = "ERR only database 0 is available until every shard has been upgraded";
 
 /// The arguments that stay the same while a batch of one client's commands is dispatched.
 pub(crate) struct Turn<'a> {
@@ -54,7 +54,7 @@ impl Core {
         }
     }
 
-    /// Takes one step of a rename.
+    /// Queues one step of a rename.
     pub(crate) fn accept_step(&mut self, request: &Request, turn: &Turn) {
         self.overtakes = true;
         let (hash, [key, _]) = (self.key_hash(), request.keys());
@@ -63,7 +63,7 @@ impl Core {
         self.begin(hash.database, 0, work, turn);
     }
 
-    /// Whether new commands may be sent; what waits is sent first.
+    /// Resends waiting commands if a retry is due. Returns whether new commands may be sent.
     fn go_on(&mut self, turn: &Turn) -> bool {
         let changed = self.generation != self.thread.generation();
         if (self.retry.is_stalled() || changed) && self.in_flight.count() > 0 {
@@ -89,7 +89,7 @@ impl Core {
         while place < self.pipeline.len() {
             match self.attempt(place, turn) {
                 Attempt::Sent => place += 1,
-                // Its answer may have let it, and others behind it, go.
+                // Completing a command may have shifted the queue, so start over.
                 Attempt::Answered => place = 0,
                 Attempt::Waits => return false,
             }
@@ -98,8 +98,8 @@ impl Core {
         true
     }
 
-    /// Sends what is unsent of the command at this place, if its turn has come. If it has waited
-    /// too long, it gets an error instead.
+    /// Sends the unsent parts of the command at this position, if ordering allows it. Fails the
+    /// command instead if it has waited too long.
     fn attempt(&mut self, place: usize, turn: &Turn) -> Attempt {
         let Some(slot) = self.pipeline.slot(place) else { return Attempt::Sent };
         let is_alone = slot.goes_alone();
@@ -114,7 +114,7 @@ impl Core {
             let failed = slot.fail(error, &mut self.session);
             self.retry.reset_backoff();
             if self.connection.write_failed() && failed.is_some() {
-                // Else each of its remaining commands could wait as long, with nobody to tell.
+                // The client is gone, and each of its remaining commands could wait just as long.
                 self.connection.discard_input();
             }
             match failed {
@@ -187,12 +187,12 @@ impl Core {
         route(command, self.key_hash(), || Point(OsRng.next_u128()), max_keys_bytes)
     }
 
-    /// Where the keys of the next command lie.
+    /// The hash function for the keys of the next command.
     fn key_hash(&self) -> KeyHash {
         KeyHash { hash_tags: self.hash_tags, database: self.session.database() }
     }
 
-    /// Takes what may name scripts. Those that are not known here are looked for first.
+    /// Accepts a request that may refer to scripts, and first looks up any that are not cached.
     fn accept_naming(&mut self, naming: Naming, turn: &Turn) {
         let (len, hash) = (naming.n_bytes(), self.key_hash());
         let lookups = self.thread.scripts.lookups(&naming);
@@ -208,7 +208,7 @@ impl Core {
         }
     }
 
-    /// What is to be asked of servers, and in which database; else the answer.
+    /// Returns the database and the work for the shards, or `Err` with an immediate reply.
     fn work_of(&self, naming: Naming) -> Result<(u8, Work), Reply> {
         let (Thread { scripts, takes_databases, .. }, hash) = (&*self.thread, self.key_hash());
         match naming {
@@ -234,8 +234,8 @@ impl Core {
         }
     }
 
-    /// Whether scripts were looked for at this place, and that is over: then the command that names
-    /// them is sent next, or has its answer.
+    /// If the script lookup at this position has finished, replaces it with the original command or
+    /// that command's reply, and returns true.
     pub(crate) fn go_on_after_lookup(&mut self, place: usize) -> bool {
         let lookup = self.pipeline.slot(place).and_then(Slot::take_lookup);
         let Some((gather, then)) = lookup else { return false };
@@ -262,7 +262,7 @@ impl Core {
     fn begin(&mut self, database: u8, mut len: usize, mut work: Work, turn: &Turn) {
         if let Work::One { frame, .. } = &mut work {
             enter_database(frame, database);
-            // The frame of a script may be longer than what the client sent.
+            // Resolving a script may make the frame longer than what the client sent.
             len = frame.len();
         }
         self.pipeline.push(self.session.protocol(), database, len, work);
@@ -287,13 +287,13 @@ impl Core {
             Unlisted::Answer(reply) => self.answer_with(&reply, false),
             Unlisted::Close(reply) => {
                 let client = self.session.client_address();
-                tracing::warn!(client, "HTTP on the port for Redis; the connection is closed");
+                tracing::warn!(client, "closing a connection that sent HTTP to the RESP port");
                 self.answer_with(&reply, true);
             }
         }
     }
 
-    /// Answers, and takes nothing more where this is the end.
+    /// Queues a reply. If `ends` is set, accepts no further commands from the client.
     fn answer_with(&mut self, reply: &Reply, ends: bool) {
         let protocol = self.session.protocol();
         self.push_reply(|out| reply.encode(out, protocol));
@@ -312,7 +312,7 @@ impl Core {
         outcome
     }
 
-    /// Sends what is unsent of the command at this place, as much of it as can be.
+    /// Sends as many unsent parts of the command at this position as possible.
     fn send(&mut self, place: usize, turn: &Turn) -> Result<(), WaitReason> {
         let &Turn { client, worker, now } = turn;
         let by_table = self.retry.trusts_table();
@@ -374,17 +374,18 @@ impl Core {
 }
 
 enum Attempt {
-    /// Nothing of it is unsent.
+    /// The command has nothing left to send.
     Sent,
-    /// It has its answer and is gone.
+    /// The command timed out or finished its script lookup, so the pipeline has changed.
     Answered,
-    /// It, or what follows it, cannot be sent yet.
+    /// The command, or the commands behind it, cannot be sent yet.
     Waits,
 }
 
 type Groups = BTreeMap<u32, (Rc<Upstream>, Vec<u32>)>;
 
-/// Takes the unsent keys, by server. Those that have to wait are left, and why is told.
+/// Takes the unsent keys and groups them by shard. Keys that must wait stay in `gather`, and the
+/// first reason is returned.
 fn group(
     gather: &mut Gather,
     worker: &Worker,
@@ -406,7 +407,7 @@ fn group(
         }
     }
     if result.is_err() && gather.is_transaction() {
-        // A server applies its part as one, so it must get all of it at once.
+        // A shard applies its part of a transaction atomically, so it needs the whole part at once.
         waiting.extend(std::mem::take(&mut groups).into_values().flat_map(|(_, keys)| keys));
     }
     gather.put_back(waiting);

@@ -1,5 +1,4 @@
-//! Pure. What holds of whatever clients and servers send to a router. The fuzz targets ask it; a
-//! breach is a panic.
+//! Pure. Fuzz targets for input from clients and shards. Each panics if an invariant is violated.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -13,7 +12,7 @@ use crate::http::conditions::Conditions;
 use crate::http::kv::{key, ttl_ms};
 use crate::table::{Owner, Table};
 
-/// A request: its path in the first line, headers in the next ones, and after an empty line a body.
+/// Parses an HTTP request given as a path line, header lines, an empty line, and a body.
 pub fn http(request: &[u8]) {
     let request = String::from_utf8_lossy(request);
     let mut lines = request.lines().take_while(|line| !line.is_empty());
@@ -29,7 +28,7 @@ pub fn http(request: &[u8]) {
             let _ = write!(encoded, "%{byte:02x}");
         }
         let again = encoded.parse().ok().and_then(|uri| key(&uri).ok());
-        // A very long path is no URI any more.
+        // Percent-encoding can make the path too long for a URI.
         assert!(again.is_none_or(|again| again == decoded));
     }
     let _ = Conditions::of(&headers);
@@ -45,14 +44,14 @@ pub fn http(request: &[u8]) {
     }
 }
 
-/// What a router has been told.
+/// The inputs of a routing table.
 #[derive(Deserialize)]
 struct Told {
     membership: Membership,
     views: Vec<NodeView>,
 }
 
-/// A membership and the views of servers, as JSON: one table follows.
+/// Checks that a membership and shard views, given as JSON, yield a valid, deterministic table.
 pub fn table(json: &[u8]) {
     let Ok(Told { membership, views }) = serde_json::from_slice(json) else { return };
     let views: BTreeMap<String, NodeView> =
@@ -61,11 +60,11 @@ pub fn table(json: &[u8]) {
     assert_eq!(table, Table::build(&membership, &views));
     for (range, owner) in table.owners.iter() {
         let (Owner::Claimed { node, .. } | Owner::Expected(node)) = owner;
-        assert!(table.node(*node).is_some(), "{range:?} has an owner that there is");
+        assert!(table.node(*node).is_some(), "{range:?} has an unknown owner");
     }
 }
 
-/// An error that a server answered with.
+/// Parses a shard's error reply as a refusal, and checks that its range is valid.
 pub fn refusal(reply: &[u8]) {
     let range = Refusal::parse(reply).map(|refusal| refusal.range());
     assert!(range.is_none_or(|range| range.start() <= range.last()));

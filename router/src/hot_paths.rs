@@ -1,5 +1,5 @@
-//! Shell. A data thread without sockets, whose whole way from a client's command to its answer can
-//! be measured: `testing/hot-paths` does that.
+//! Shell. A data thread without sockets, which lets `testing/hot-paths` measure the whole path from
+//! a client's command to its reply.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -24,16 +24,16 @@ use crate::upstream::Upstream;
 use crate::worker::Worker;
 use crate::{Config, Source};
 
-/// Room for the next read.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// A data thread, one client of it, and its connections to servers.
+/// A data thread with one client and a connection to each shard.
 pub struct Relay {
     worker: Rc<Worker>,
     client: Rc<Client>,
     servers: Vec<Server>,
     now: Instant,
-    /// Keeps what would connect from running.
+    /// Holds the connection tasks, which are never run.
     _tasks: LocalSet,
 }
 
@@ -43,24 +43,24 @@ struct Server {
     input: BytesMut,
 }
 
-/// What a client sends at once, and what the servers answer to it.
+/// A batch of client commands and the shards' recorded replies.
 pub struct Round {
     commands: Bytes,
-    /// By server.
+    /// Indexed by shard.
     replies: Vec<Bytes>,
 }
 
 impl Relay {
-    /// To the servers of this ring, each of which serves what it should.
+    /// Creates a relay to the shards of this ring, each of which serves its assigned ranges.
     ///
     /// # Panics
-    /// The document describes no ring.
+    /// Panics if the document does not describe a valid ring.
     pub fn new(document: &RingDocument) -> Self {
         let address = ([127, 0, 0, 1], 0).into();
         let config = Config::new(address, address, Source::Coordinator(String::new()));
         let config = Arc::new(Config { threads: 1, ..config });
         let metrics = Metrics::new(1, Budget::new(usize::MAX, config.unread_wait));
-        let metrics = Arc::new(metrics.expect("one thread is not too many"));
+        let metrics = Arc::new(metrics.expect("valid histogram bounds"));
         let (clock, scripts) = (Arc::new(SystemClock::new()), SharedScripts::new().0);
         let worker = Worker::new(Thread::new(0, config, metrics, clock, scripts));
         let tasks = LocalSet::new();
@@ -77,7 +77,7 @@ impl Relay {
         Self { worker, client, servers, now: Instant::now(), _tasks: tasks }
     }
 
-    /// Which server a command with one key goes to.
+    /// Returns the index of the shard that a single-key command is routed to.
     pub fn server_of(&self, command: &Command) -> Option<u32> {
         let max_keys_bytes = self.worker.thread.config.keys_reply_bytes_max;
         match route(command, KeyHash::default(), || Point::MIN, max_keys_bytes) {
@@ -86,7 +86,7 @@ impl Relay {
         }
     }
 
-    /// Sends the commands once, and keeps what the servers say to them.
+    /// Sends the commands once, and records the replies that the closure produces for each shard.
     pub fn rehearse(
         &mut self,
         commands: impl Into<Bytes>,
@@ -109,8 +109,8 @@ impl Relay {
         Round { commands, replies }
     }
 
-    /// Takes the commands, sends them on, takes the replies, and writes the answers; whether
-    /// nothing is left unanswered.
+    /// Replays a round: dispatches the commands, feeds in the shards' replies, and writes the
+    /// client's output. Returns whether every command got its reply.
     pub fn run(&mut self, round: &Round) -> bool {
         self.receive(&round.commands);
         for server in &self.servers {
@@ -122,7 +122,7 @@ impl Relay {
         self.client.core.borrow().is_idle()
     }
 
-    /// These bytes came from the client.
+    /// Dispatches `bytes` as if the client had sent them.
     fn receive(&self, bytes: &[u8]) {
         let mut core = self.client.core.borrow_mut();
         core.connection.input().reserve(READ_BYTES);
@@ -139,12 +139,12 @@ impl Relay {
             input.reserve(READ_BYTES);
             input.extend_from_slice(reply);
             let taken = upstream.take_replies(decoder, input);
-            assert!(taken.is_ok(), "the replies are to what was sent");
+            assert!(taken.is_ok(), "the replies match the requests");
         }
     }
 }
 
-/// Every server serves what the document gives it.
+/// Builds a table in which every shard claims the ranges that the document assigns to it.
 fn table(document: &RingDocument) -> Table {
     let ring = Ring::from_document(document).expect("the document describes a ring");
     let address = |name: &str| Node {

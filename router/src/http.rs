@@ -1,4 +1,4 @@
-//! Shell. The HTTP side: values, health, metrics, and what is passed on to the coordinator.
+//! Shell. The HTTP server: the key-value API, health checks, metrics, and admin routes.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -29,19 +29,19 @@ mod forward;
 pub(crate) mod kv;
 mod login;
 
-const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, administration at \
+const NO_PATH: &str = "there is nothing at this path; values are at /kv/{key}, admin routes at \
     /status, /plan, /scale, /copies, /add-server, /remove-server, /accept-data-loss, /hash-tags, \
-    /accept-lost-copies, the router itself at /healthz, /readyz, /metrics";
-const NO_METHOD: &str = "values take GET, PUT and DELETE; what changes the cluster takes POST; \
-    the rest takes GET";
+    /accept-lost-copies, and health and metrics at /healthz, /readyz, /metrics";
+const NO_METHOD: &str = "use GET, PUT or DELETE for values, POST to change the cluster, \
+    and GET for everything else";
 
-/// What the handlers share.
+/// State shared by the handlers.
 #[derive(Clone)]
 pub(crate) struct Api(Arc<Inner>);
 
 struct Inner {
     requests: Vec<mpsc::Sender<DataRequest>>,
-    /// The data thread whose turn it is.
+    /// Round-robin counter that selects a data thread.
     turn: AtomicUsize,
     administration: Administration,
     metrics: Arc<Metrics>,
@@ -51,11 +51,11 @@ struct Inner {
     value_bytes_max: usize,
 }
 
-/// Who changes the cluster.
+/// How admin requests are handled.
 pub(crate) enum Administration {
-    /// Requests are passed on to it, as `http://host:port`.
+    /// Forward them to the coordinator at `http://host:port`.
     Coordinator(String),
-    /// The operator of this KvCluster, which goes by what kubectl writes.
+    /// The operator manages this KvCluster, so changes must be made with kubectl.
     #[cfg(feature = "kubernetes")]
     Kubernetes {
         cluster: crd::api::ClusterName,
@@ -64,7 +64,7 @@ pub(crate) enum Administration {
 }
 
 impl Api {
-    /// Handlers that have commands executed by these data threads.
+    /// Creates the handler state. `requests` holds one channel per data thread.
     pub(crate) fn new(
         requests: Vec<mpsc::Sender<DataRequest>>,
         administration: Administration,
@@ -85,7 +85,7 @@ impl Api {
         }))
     }
 
-    /// Has a command executed and answers its reply.
+    /// Executes a command on a data thread and returns its reply.
     async fn execute(&self, command: Command) -> Result<Bytes, HttpError> {
         let inner = &self.0;
         let turn = inner.turn.fetch_add(1, Relaxed) % inner.requests.len().max(1);
@@ -95,7 +95,7 @@ impl Api {
             mpsc::error::TrySendError::Full(_) => HttpError::new(
                 StatusCode::SERVICE_UNAVAILABLE,
                 "too busy",
-                "too many HTTP requests wait; nothing was applied; try again",
+                "too many HTTP requests are queued; nothing was applied; try again",
             ),
             mpsc::error::TrySendError::Closed(_) => stopping(),
         })?;
@@ -103,21 +103,21 @@ impl Api {
             HttpError::new(
                 StatusCode::BAD_GATEWAY,
                 "outcome unknown",
-                "the router stopped before the command was answered; it may or may not have been \
+                "the router stopped before the command completed; it may or may not have been \
                  applied",
             )
         })
     }
 }
 
-/// Serves until told to end and then until the requests at hand are answered, for a bounded time.
+/// Serves HTTP until the drain starts, then waits up to `drain_wait` for requests in progress.
 pub(crate) async fn serve(
     listener: Listening,
     api: Api,
     drain: DrainToken,
     drain_wait: Duration,
 ) -> anyhow::Result<()> {
-    let listener = TcpListener::from_std(listener).context("use the HTTP listener")?;
+    let listener = TcpListener::from_std(listener).context("register the HTTP listener")?;
     let limit = api.0.value_bytes_max;
     let routes = Router::new()
         .route("/kv/{*key}", get(kv::get).put(kv::put).delete(kv::delete))
@@ -136,7 +136,7 @@ pub(crate) async fn serve(
     tokio::select! {
         () = shard_api::serve_writes(listener, routes, drain) => Ok(()),
         () = async { over.signaled().await; tokio::time::sleep(drain_wait).await } => {
-            tracing::warn!("some HTTP requests were not answered in time");
+            tracing::warn!("the drain timed out with HTTP requests still pending");
             Ok(())
         }
     }
@@ -161,7 +161,7 @@ fn stopping() -> HttpError {
     HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "stopping", "the router is stopping")
 }
 
-/// An answer that says what is wrong, with the version that there is, if that matters.
+/// An error response: problem details, plus the current ETag if a precondition failed.
 #[derive(Debug)]
 pub(crate) struct HttpError {
     problem: Problem,

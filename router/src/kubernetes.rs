@@ -1,5 +1,5 @@
-//! Shell. Where a router on Kubernetes learns which servers there are: from two watches, of its
-//! KvCluster and of the endpoints of the servers' Service. While nothing changes, nothing is asked.
+//! Shell. Discovers the shards on Kubernetes by watching the KvCluster and the EndpointSlices of
+//! its storage pods. The API server is never polled.
 
 use std::sync::Arc;
 
@@ -28,14 +28,14 @@ pub(crate) use status::status;
 use known::Known;
 use leaders::Leaders;
 
-/// The watches, and what they have shown.
+/// The Kubernetes watches, and the state observed through them.
 pub(crate) struct KubernetesSource {
     cluster: ClusterName,
     client: LazyClient,
     watches: Option<Watches>,
     known: Known,
     leaders: Leaders,
-    /// What is wrong with the KvCluster, told once.
+    /// The last error about the KvCluster, kept so that it is reported only once.
     told: Option<String>,
     facts: watch::Sender<Arc<Facts>>,
 }
@@ -51,7 +51,7 @@ const CLUSTERS: &str = "kvclusters";
 const SLICES: &str = "endpointslices";
 
 impl KubernetesSource {
-    /// Of this KvCluster. Nothing is asked yet; the facts come by themselves later.
+    /// Creates a source, and a receiver for its observed state. The watches start on first use.
     pub(crate) fn new(
         cluster: ClusterName,
         client: LazyClient,
@@ -62,12 +62,13 @@ impl KubernetesSource {
         (Self { cluster, client, watches: None, known, leaders, told: None, facts }, published)
     }
 
-    /// Whether it rests by itself after a failure, and hears of new leaders meanwhile.
+    /// Whether the watches are running. They back off internally, so the caller need not sleep
+    /// after an error and miss a leader change.
     pub(crate) const fn backs_off(&self) -> bool {
         self.watches.is_some()
     }
 
-    /// Waits for one event of the watches; the membership, if it has changed with that.
+    /// Waits for one watch event. Returns the membership if the event changed it.
     pub(crate) async fn next(&mut self) -> Result<Option<Membership>, String> {
         if self.watches.is_none() {
             let client = self.client.get().await.map_err(|error| self.explain(&error, CLUSTERS))?;
@@ -120,7 +121,7 @@ impl KubernetesSource {
             | watcher::Error::WatchFailed(error) => self.explain(&error, resource),
             watcher::Error::WatchError(status) => self.explain(&kube::Error::Api(status), resource),
             error @ watcher::Error::NoResourceVersion => {
-                format!("the membership is not understood: {error}")
+                format!("the API server sent an invalid response: {error}")
             }
         }
     }

@@ -1,5 +1,5 @@
-//! Shell. The router: what clients talk to. It speaks RESP and HTTP, sends each command to the
-//! server that owns its key, and keeps no state but what it was told.
+//! Shell. The router: a stateless proxy that accepts RESP and HTTP clients and sends each command
+//! to the shard that owns its key.
 
 mod app;
 mod awake;

@@ -1,21 +1,21 @@
-//! Shell. Where the router learns which servers there are.
+//! Shell. The sources of the ring document and the shard addresses.
 
 use shard_api::{Membership, NodeClient};
 
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes::KubernetesSource;
 
-/// A source of memberships.
+/// Where the router gets the cluster's membership.
 pub(crate) enum MembershipSource {
     /// The coordinator at this address.
     Coordinator(NodeClient, String),
-    /// A KvCluster and the endpoints of its servers.
+    /// A KvCluster and the endpoints of its storage pods.
     #[cfg(feature = "kubernetes")]
     Kubernetes(Box<KubernetesSource>),
 }
 
 impl MembershipSource {
-    /// Whether it may be asked again at once after an error.
+    /// Whether the source backs off internally, so that the caller may retry immediately.
     pub(crate) fn backs_off(&self) -> bool {
         match self {
             Self::Coordinator(..) => false,
@@ -24,8 +24,8 @@ impl MembershipSource {
         }
     }
 
-    /// Waits for a membership that differs from the known one, for some bounded time. `None`: still
-    /// the same. An error says why there is none.
+    /// Waits for an update. Returns `None` if the membership is unchanged, or an error message if
+    /// the source is unavailable.
     pub(crate) async fn next(
         &mut self,
         known: Option<&Membership>,

@@ -1,5 +1,5 @@
-//! Pure. A command over several keys, or a transaction over several points: split into one part a
-//! server, and its answers merged in the order of the keys.
+//! Pure. Scatter-gather for multi-key commands and transactions: splits them into one part per
+//! shard, and merges the replies in key order.
 
 use bytes::{Bytes, BytesMut};
 use resp::commands::{CommandSpec, Keys, Kind, Spread};
@@ -10,32 +10,33 @@ use shard_api::router_protocol::{exec, first_key};
 
 use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
 
-/// The answer to what has nothing else to say.
+/// The `+OK` reply.
 pub(crate) const OK: Value = Value::Simple(Bytes::from_static(b"OK"));
 
-/// The most bytes that the replies of all servers to one read may have together.
+/// Maximum combined size of all shards' replies to one read.
 const MAX_MERGED_BYTES: usize = 256 << 20;
 
-/// A key's place in [`Gather`].
+/// The index of a key within a [`Gather`].
 pub(crate) type KeyIndex = u32;
 
-/// What is split.
+/// The original request.
 #[derive(Debug)]
 enum Whole {
-    /// A command over several keys.
+    /// A multi-key command.
     Command(&'static CommandSpec, Command),
-    /// A transaction: its commands, each for one key, and how the answers of so many make one.
+    /// A transaction as single-key commands, and for each original command its merge rule and its
+    /// number of parts.
     Transaction(Vec<Command>, Vec<(Spread, usize)>),
 }
 
-/// One command over several keys, under way.
+/// A multi-key command or transaction in progress.
 #[derive(Debug)]
 pub(crate) struct Gather {
     whole: Whole,
     writes: bool,
-    /// Where the keys are.
+    /// The point of each key.
     points: Vec<Point>,
-    /// The keys that have to be sent, in order.
+    /// The keys that remain to be sent, in order.
     unsent: Vec<KeyIndex>,
     /// The keys of each part that was sent.
     parts: Vec<Vec<KeyIndex>>,
@@ -43,20 +44,20 @@ pub(crate) struct Gather {
     applied: usize,
     n_reply_bytes: usize,
     sum: i64,
-    /// By key, where the answer has an element for each.
+    /// One element per key, if the reply is an array.
     elements: Vec<Value>,
     error: Option<Bytes>,
 }
 
 impl Gather {
-    /// The command with nothing sent yet.
+    /// Prepares a multi-key command.
     pub(crate) fn new(spec: &'static CommandSpec, command: Command, hash: KeyHash) -> Self {
         let point = |place| hash.point(command.arg(place).unwrap_or_default());
         let points = spec.key_places(&command).map(point).collect();
         Self::of(Whole::Command(spec, command), spec.kind == Kind::Write, points)
     }
 
-    /// What its client sent.
+    /// Returns the client's command, or EXEC for a transaction.
     pub(crate) fn command(&self) -> Command {
         match &self.whole {
             Whole::Command(_, command) => command.clone(),
@@ -64,7 +65,7 @@ impl Gather {
         }
     }
 
-    /// A transaction whose commands do not depend on each other, with nothing sent yet.
+    /// Prepares a transaction whose commands are independent of each other.
     pub(crate) fn of_transaction(
         commands: &[(&'static CommandSpec, Command)],
         hash: KeyHash,
@@ -75,7 +76,7 @@ impl Gather {
             joins.push((spec.spread, places.len().max(1)));
             let key = |place: &usize| command.arg(*place).unwrap_or_default();
             if places.len() < 2 {
-                // One without a key goes with any other.
+                // A command without a key goes to the same shard as the preceding key.
                 let last = points.last().copied().unwrap_or(Point::MIN);
                 points.push(places.first().map_or(last, |place| hash.point(key(place))));
                 parts.push(command.clone());
@@ -112,7 +113,7 @@ impl Gather {
         }
     }
 
-    /// Keys lie elsewhere from now on.
+    /// Recomputes the points of the keys after the hash tag setting has changed.
     pub(crate) fn rehash(&mut self, hash: KeyHash) {
         let keys: Vec<_> = match &self.whole {
             Whole::Command(spec, command) => {
@@ -125,43 +126,40 @@ impl Gather {
         }
     }
 
-    /// Whether it may change something.
+    /// Whether the request may modify data.
     pub(crate) fn writes(&self) -> bool {
         self.writes
     }
 
-    /// Whether its parts are those of a transaction.
     pub(crate) const fn is_transaction(&self) -> bool {
         matches!(self.whole, Whole::Transaction(..))
     }
 
-    /// Whether its answer counts for what the client sends behind it.
+    /// Whether the client's later commands depend on the reply, as they do for WATCH.
     pub(crate) fn goes_alone(&self) -> bool {
         matches!(&self.whole, Whole::Command(spec, _) if spec.spread == Spread::Versions)
     }
 
-    /// The keys that have to be sent, in order.
+    /// The keys that remain to be sent, in order.
     pub(crate) fn unsent(&self) -> &[KeyIndex] {
         &self.unsent
     }
 
-    /// Takes these keys out of those that have to be sent.
     pub(crate) fn take_unsent(&mut self) -> Vec<KeyIndex> {
         std::mem::take(&mut self.unsent)
     }
 
-    /// These keys have to be sent after all.
+    /// Marks these keys as unsent again.
     pub(crate) fn put_back(&mut self, keys: impl IntoIterator<Item = KeyIndex>) {
         self.unsent.extend(keys);
         self.unsent.sort_unstable();
     }
 
-    /// Where a key is.
     pub(crate) fn point(&self, key: KeyIndex) -> Point {
         self.points.get(key as usize).copied().unwrap_or(Point::MIN)
     }
 
-    /// The command for a part with these keys: the client's own where they are all.
+    /// Encodes the part for these keys. Reuses the client's command if they are all of its keys.
     pub(crate) fn frame(&self, keys: &[KeyIndex]) -> Bytes {
         let (spec, command) = match &self.whole {
             Whole::Command(_, command) if keys.len() == self.points.len() => {
@@ -182,26 +180,26 @@ impl Gather {
         Command::new(&words.collect::<Vec<_>>()).into_raw()
     }
 
-    /// These keys were sent; answers the number of the part.
+    /// Records that these keys were sent as one part, and returns the part's number.
     pub(crate) fn sent(&mut self, keys: Vec<KeyIndex>) -> u32 {
         self.under_way += 1;
         self.parts.push(keys);
         u32::try_from(self.parts.len() - 1).unwrap_or(u32::MAX)
     }
 
-    /// The part was not executed; its keys are to be sent again.
+    /// Requeues the keys of a part that was not executed.
     pub(crate) fn give_back(&mut self, part: u32) {
         let keys = self.take_part(part);
         self.put_back(keys);
     }
 
-    /// Gives the keys that were not sent an error.
+    /// Fails all unsent keys with this error.
     pub(crate) fn fail_unsent(&mut self, error: Bytes) {
         self.unsent.clear();
         keep_error(&mut self.error, error);
     }
 
-    /// The answer of a server, or an error in place of it.
+    /// Records the reply to a part, or an error that the router generated for it.
     pub(crate) fn answer(&mut self, part: u32, reply: &Bytes) {
         let keys = self.take_part(part);
         self.n_reply_bytes += reply.len();
@@ -228,18 +226,18 @@ impl Gather {
         self.applied += keys.len();
     }
 
-    /// Whether every key has its answer.
+    /// Whether every key has a result.
     pub(crate) fn is_done(&self) -> bool {
         self.under_way == 0 && self.unsent.is_empty()
     }
 
-    /// The answer for the client, whose session keeps the versions of keys that it watches.
+    /// Builds the client's reply. For WATCH, also stores the keys' versions in `session`.
     pub(crate) fn finish(self, session: &mut Session) -> Value {
         if let Some(error) = &self.error {
             let note = self.note();
-            // That code tells clients that nothing was applied.
+            // EXECABORT promises that nothing was applied, so a partial failure must not use it.
             let partial = error.strip_prefix(b"EXECABORT Transaction").filter(|_| !note.is_empty());
-            let partial = partial.map(|rest| [b"ERR one server's part was", rest].concat().into());
+            let partial = partial.map(|rest| [b"ERR one shard's part was", rest].concat().into());
             return error_with_note(partial.as_ref().unwrap_or(error), &note);
         }
         match self.whole {
@@ -268,7 +266,7 @@ impl Gather {
         }
     }
 
-    /// How the answers make one.
+    /// The rule for merging the replies.
     fn spread(&self) -> Spread {
         match &self.whole {
             Whole::Command(spec, _) => spec.spread,
@@ -276,7 +274,7 @@ impl Gather {
         }
     }
 
-    /// What the client has to know beside the error: how much of a change was made.
+    /// The suffix for an error that tells the client how much of a write was applied.
     fn note(&self) -> String {
         if !self.writes() || self.applied == 0 {
             return String::new();
@@ -286,7 +284,7 @@ impl Gather {
             Whole::Transaction(..) => "EXEC".to_owned(),
         };
         let (applied, all) = (self.applied, self.points.len());
-        format!(" ({name} was applied to {applied} of its {all} keys; this is of the others)")
+        format!(" ({name} was applied to {applied} of its {all} keys; the error concerns the rest)")
     }
 
     fn take_part(&mut self, part: u32) -> Vec<KeyIndex> {
@@ -301,7 +299,7 @@ pub(crate) fn encoded(value: &Value, protocol: Protocol) -> Bytes {
     out.freeze()
 }
 
-/// The answer to one command of a transaction, of those for its keys.
+/// Merges the per-key replies of one command in a transaction.
 fn join(spread: Spread, mut answers: Vec<Value>) -> Value {
     if answers.len() < 2 {
         return answers.pop().unwrap_or(Value::Null);

@@ -1,4 +1,4 @@
-//! Shell. What the router counts and measures, and how it is exposed.
+//! Shell. The router's metrics and their Prometheus exposition.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -19,13 +19,13 @@ use shell::rng::{OsRng, Rng as _};
 
 use crate::table::Table;
 
-/// The longest pause that is told from longer ones.
+/// Longer write pauses are recorded as this value.
 const MAX_PAUSE_MICROS: u64 = 600_000_000;
-/// Bounds of the exported pauses, in seconds.
+/// Bucket boundaries of the exported write pause histogram, in seconds.
 const PAUSE_BOUNDS: [f64; 12] =
     [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0, 10.0];
 
-/// How often something happened. Only one thread counts, so it takes no instruction that locks.
+/// A counter with a single writer thread, which therefore needs no atomic read-modify-write.
 #[derive(Debug, Default)]
 pub(crate) struct Tally(AtomicU64);
 
@@ -36,15 +36,15 @@ impl Tally {
     }
 }
 
-/// What is counted on one data thread.
+/// The counters of one data thread.
 #[derive(Debug, Default)]
 pub(crate) struct Counters {
     pub(crate) commands: Tally,
-    /// Writes of which nobody knows whether they were applied.
+    /// Writes that may or may not have been applied.
     pub(crate) outcomes_unknown: Tally,
     pub(crate) clients_accepted: Tally,
     pub(crate) clients_refused: Tally,
-    /// Clients that were disconnected because of the answers that they do not read.
+    /// Clients disconnected for not reading their replies.
     pub(crate) clients_disconnected: Tally,
     /// Bytes read from RESP clients.
     pub(crate) input_bytes: Tally,
@@ -56,7 +56,7 @@ pub(crate) struct Counters {
 }
 
 impl Counters {
-    /// Refusals by servers, for the same reason.
+    /// Returns the counter for this kind of refusal.
     pub(crate) fn refusals(&self, refusal: &Refusal) -> &Tally {
         match refusal {
             Refusal::Frozen(_) => &self.frozen,
@@ -69,42 +69,42 @@ impl Counters {
 type Pick = fn(&Counters) -> &Tally;
 
 const COUNTED: [(&str, &str, Pick); 5] = [
-    ("commands", "Commands of clients", |of| &of.commands),
-    ("outcomes_unknown", "Writes lost after sending", |of| &of.outcomes_unknown),
-    ("clients_accepted", "RESP clients ever", |of| &of.clients_accepted),
-    ("clients_refused", "RESP clients over the limit", |of| &of.clients_refused),
-    ("clients_disconnected", "RESP clients disconnected for answers that they do not read", |of| {
+    ("commands", "Commands received from clients", |of| &of.commands),
+    ("outcomes_unknown", "Writes whose outcome is unknown", |of| &of.outcomes_unknown),
+    ("clients_accepted", "RESP clients accepted", |of| &of.clients_accepted),
+    ("clients_refused", "RESP clients refused at the limit", |of| &of.clients_refused),
+    ("clients_disconnected", "RESP clients disconnected for not reading their replies", |of| {
         &of.clients_disconnected
     }),
 ];
 const REFUSED: [(&str, Pick); 3] =
     [("frozen", |of| &of.frozen), ("moved", |of| &of.moved), ("loading", |of| &of.loading)];
 
-/// Pauses of writes while their range changed its server.
+/// Statistics on how long writes waited for a handoff of their range.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct WritePause {
     /// How many writes had to wait.
     pub count: u64,
-    /// Half of them waited at most so long.
+    /// The median wait, in milliseconds.
     pub p50_ms: f64,
-    /// 99 % of them waited at most so long.
+    /// The 99th percentile, in milliseconds.
     pub p99_ms: f64,
-    /// The longest wait.
+    /// The longest wait, in milliseconds.
     pub max_ms: f64,
 }
 
-/// What is counted and measured of the whole router.
+/// Metrics shared by all threads of the router.
 #[derive(Debug)]
 pub(crate) struct Metrics {
-    /// Differs after each restart.
+    /// A random ID that changes with each restart.
     pub(crate) run_id: u128,
-    /// By data thread.
+    /// Indexed by data thread.
     pub(crate) threads: Vec<Arc<Counters>>,
-    /// RESP clients at present.
+    /// Number of connected RESP clients.
     pub(crate) clients: AtomicU64,
-    /// What all clients share.
+    /// The memory budget shared by all clients.
     pub(crate) clients_memory: Arc<Budget>,
-    /// Locked only for writes that had to wait, and by who looks.
+    /// Locked only to record a write that had to wait, or to read the histogram.
     pauses: Mutex<Histogram<u64>>,
     pause_buckets: Buckets,
     /// The latest slow commands. Locked only to add one, or to read them.
@@ -112,7 +112,6 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Nothing counted yet; clients share this memory.
     pub(crate) fn new(threads: usize, clients_memory: Arc<Budget>) -> anyhow::Result<Self> {
         Ok(Self {
             run_id: OsRng.next_u128(),
@@ -125,19 +124,19 @@ impl Metrics {
         })
     }
 
-    /// Over all threads.
+    /// Sums one counter over all threads.
     pub(crate) fn sum(&self, of: impl Fn(&Counters) -> &Tally) -> u64 {
         self.threads.iter().map(|counters| of(counters).0.load(Relaxed)).sum()
     }
 
-    /// A write had to wait so long for its range to change its server.
+    /// Records how long a write waited for a handoff.
     pub(crate) fn write_pause(&self, pause: Duration) {
         self.pause_buckets.observe(pause.as_secs_f64());
         let micros = u64::try_from(pause.as_micros()).unwrap_or(u64::MAX);
         self.pauses.lock().saturating_record(micros);
     }
 
-    /// How long writes had to wait.
+    /// Summarizes the recorded write pauses.
     pub(crate) fn write_pauses(&self) -> WritePause {
         let pauses = self.pauses.lock();
         let ms = |micros: u64| micros as f64 / 1_000.0;
@@ -149,7 +148,7 @@ impl Metrics {
         }
     }
 
-    /// Everything in the text format of Prometheus, with what this table tells of the ring.
+    /// Encodes all metrics in the Prometheus text format. The ring gauges come from `table`.
     pub(crate) fn encode(&self, table: &Table) -> Result<String, std::fmt::Error> {
         let mut registry = Registry::with_prefix("ringkv_router");
         for (name, help, of) in COUNTED {
@@ -159,25 +158,25 @@ impl Metrics {
         for (reason, of) in REFUSED {
             refusals.get_or_create(&[("reason", reason)]).inc_by(self.sum(of));
         }
-        registry.register("refusals", "Refusals by servers, sent again", refusals);
+        registry.register("refusals", "Requests refused by shards and retried", refusals);
         let gauge = |value: u64| ConstGauge::new(i64::try_from(value).unwrap_or(i64::MAX));
         for (name, help, value) in [
-            ("clients", "RESP clients at present", self.clients.load(Relaxed)),
+            ("clients", "Connected RESP clients", self.clients.load(Relaxed)),
             ("ring_epoch", "Epoch of the ring document", table.ring_epoch),
-            ("servers", "Servers known", table.nodes.len() as u64),
-            ("table_complete", "Whether every point has a server", table.is_complete().into()),
+            ("servers", "Shards in the routing table", table.nodes.len() as u64),
+            ("table_complete", "Whether every range has an owner", table.is_complete().into()),
         ] {
             registry.register(name, help, gauge(value));
         }
         registry.register_with_unit(
             "clients_memory",
-            "Commands without an answer and answers that are not read, where a client has many",
+            "Memory held by pending commands and unread replies of clients with a large backlog",
             Unit::Bytes,
             gauge(self.clients_memory.bytes() as u64),
         );
         registry.register_with_unit(
             "write_pause",
-            "Time that writes waited while their range changed its server",
+            "Time that writes waited for a handoff of their range",
             Unit::Seconds,
             self.pause_buckets.clone(),
         );

@@ -1,5 +1,5 @@
-//! Shell. Bytes on their way to a socket: short pieces are gathered into one buffer, long ones are
-//! passed on without a copy.
+//! Shell. An output buffer for a socket. Small chunks are coalesced, and large ones are queued
+//! without copying.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
@@ -9,14 +9,14 @@ use std::task::{Context, Poll};
 use bytes::{Buf, Bytes, BytesMut};
 use tokio::io::AsyncWrite;
 
-/// Pieces up to this length are copied; a copy is cheaper than another entry in a `writev`.
+/// Chunks up to this length are copied, which is cheaper than another entry in a `writev`.
 const MAX_COPY: usize = 8 * 1024;
-/// A gathered buffer is closed at this length, so that its memory comes free piece by piece.
+/// The coalescing buffer is sealed at this length, so that memory is freed as it is written.
 const MAX_GATHER: usize = 64 * 1024;
-/// Slices handed to one `writev`.
+/// Maximum number of slices in one `writev`.
 const MAX_SLICES: usize = 16;
 
-/// A queue of bytes.
+/// A queue of bytes waiting to be written.
 #[derive(Debug, Default)]
 pub(crate) struct Output {
     closed: VecDeque<Bytes>,
@@ -25,17 +25,15 @@ pub(crate) struct Output {
 }
 
 impl Output {
-    /// How many bytes wait.
     pub(crate) fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing waits.
     pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// Appends a piece that may be shared.
+    /// Appends a chunk, without copying it if it is large.
     pub(crate) fn push(&mut self, piece: &Bytes) {
         let is_long = piece.len() > MAX_COPY;
         if is_long || self.tail.len() + piece.len() > MAX_GATHER {
@@ -49,7 +47,7 @@ impl Output {
         }
     }
 
-    /// Appends what the writer puts into the gathering buffer.
+    /// Lets `writer` append directly to the coalescing buffer.
     pub(crate) fn write(&mut self, writer: impl FnOnce(&mut BytesMut)) {
         if self.tail.len() > MAX_GATHER {
             self.close_tail();
@@ -59,7 +57,7 @@ impl Output {
         self.len += self.tail.len() - before;
     }
 
-    /// Takes bytes from the front: they were written, or will not be.
+    /// Removes `n` bytes from the front.
     pub(crate) fn advance(&mut self, mut n: usize) {
         self.len -= n;
         while n > 0 {
@@ -79,14 +77,13 @@ impl Output {
         }
     }
 
-    /// Forgets everything.
     pub(crate) fn clear(&mut self) {
         self.closed.clear();
         self.tail.clear();
         self.len = 0;
     }
 
-    /// Takes everything.
+    /// Removes all queued bytes and returns them as one buffer.
     pub(crate) fn take(&mut self) -> Bytes {
         let mut all = BytesMut::with_capacity(self.len);
         self.pieces().for_each(|piece| all.extend_from_slice(piece));
@@ -94,8 +91,8 @@ impl Output {
         all.freeze()
     }
 
-    /// Hands as much to a connection as it takes in one call; answers how much that was. The caller
-    /// takes it out with [`Output::advance`].
+    /// Performs one write and returns the number of bytes written. The caller must remove them with
+    /// [`Output::advance`].
     pub(crate) fn poll_write(
         &self,
         stream: &mut (impl AsyncWrite + Unpin),
@@ -114,12 +111,12 @@ impl Output {
         }
     }
 
-    /// What waits, in order.
+    /// Iterates over the queued chunks in order.
     pub(crate) fn pieces(&self) -> impl Iterator<Item = &[u8]> {
         self.closed.iter().map(|piece| &piece[..]).chain([&self.tail[..]])
     }
 
-    /// Fills `slices` from the front and answers how many there are.
+    /// Fills `slices` from the front of the queue, and returns how many were filled.
     fn slices<'a>(&'a self, slices: &mut [IoSlice<'a>; MAX_SLICES]) -> usize {
         let mut n = 0;
         for (slot, piece) in slices.iter_mut().zip(self.pieces()) {

@@ -1,4 +1,4 @@
-//! Shell. Whether clients can be sent to this router.
+//! Shell. The readiness check behind `/readyz`.
 
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -7,11 +7,11 @@ use shell::drain::DrainToken;
 
 use crate::table::{Owner, Table};
 
-/// How long a new router waits for the servers that it has not heard of. Then it serves the parts
-/// of the ring that it knows: a server that is away must not keep all routers away.
+/// How long a new router waits for all shards to report. After that it serves the ranges it knows,
+/// so that one unreachable shard cannot keep every router unready.
 const PARTIAL_AFTER: Duration = Duration::from_secs(10);
 
-/// What the router has been so far.
+/// Tracks whether the router has been ready, and whether it is shutting down.
 pub(crate) struct Readiness {
     since: Instant,
     was_ready: AtomicBool,
@@ -19,15 +19,14 @@ pub(crate) struct Readiness {
 }
 
 impl Readiness {
-    /// Of a router that begins now.
     pub(crate) fn new(leaving: DrainToken) -> Self {
         Self { since: Instant::now(), was_ready: AtomicBool::new(false), leaving }
     }
 
-    /// Whether it is ready by this table; if not, why.
+    /// Checks readiness against `table`. The error explains why the router is not ready.
     pub(crate) fn check(&self, table: &Table) -> Result<(), String> {
         if self.leaving.is_draining() {
-            return Err("the router is leaving; it takes no new clients soon".to_owned());
+            return Err("the router is leaving and will soon stop accepting clients".to_owned());
         }
         let was_ready = self.was_ready.load(Relaxed);
         decide(table, was_ready, self.since.elapsed())?;
@@ -36,7 +35,7 @@ impl Readiness {
     }
 }
 
-/// A router that has been ready stays so: what it cannot reach fails for each key of its own.
+/// Once ready, a router stays ready: an unreachable shard fails only the commands for its keys.
 fn decide(table: &Table, was_ready: bool, age: Duration) -> Result<(), String> {
     let knows_some = || !table.claimed().is_empty();
     if was_ready || table.is_complete() || (age >= PARTIAL_AFTER && knows_some()) {
@@ -51,9 +50,9 @@ fn decide(table: &Table, was_ready: bool, age: Duration) -> Result<(), String> {
     missing.sort_unstable();
     missing.dedup();
     Err(if missing.is_empty() {
-        "the servers of the ring are not known yet".to_owned()
+        "the shards of the ring are not known yet".to_owned()
     } else {
-        format!("some keys have no known server; by the ring they belong to {}", missing.join(", "))
+        format!("some keys are not served yet; they belong to {}", missing.join(", "))
     })
 }
 
@@ -64,7 +63,7 @@ mod tests {
     use super::*;
     use crate::table::Node;
 
-    /// The owners of both halves of the ring.
+    /// Builds a table with these owners for the two halves of the ring.
     fn table(owners: [Owner; 2]) -> Table {
         let node = |name: &str| Node {
             name: name.into(),
@@ -80,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_router_waits_for_every_server_for_a_while() {
+    fn a_new_router_waits_a_bounded_time_for_all_shards() {
         let owner = Owner::Claimed { node: 0, epoch: 1, frozen: false };
         let unknown = Owner::Expected(1);
         let (young, old) = (PARTIAL_AFTER - Duration::from_millis(1), PARTIAL_AFTER);
@@ -95,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_router_that_leaves_is_not_ready() {
+    fn a_draining_router_is_not_ready() {
         let (drain, leaving) = shell::drain::channel();
         let readiness = Readiness::new(leaving);
         let owner = Owner::Claimed { node: 0, epoch: 1, frozen: false };

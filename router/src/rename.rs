@@ -20,20 +20,20 @@ use crate::merge::{OK, encoded};
 use crate::upstream::Destination;
 use crate::worker::Worker;
 
-/// The longest pause after an aborted attempt. It is random, so that two renames that need each
+/// Maximum delay after an aborted attempt. The delay is random, so that two renames that need each
 /// other's keys do not collide again.
 const MAX_BACKOFF_MS: u64 = 50;
-/// Between two checks for abandoned renames.
+/// Interval between checks for abandoned renames.
 const RECOVERY_PAUSE: Duration = Duration::from_millis(250);
 
 const NO_SUCH_KEY: &str = "ERR no such key";
-const CONTENDED: &str = "TRYAGAIN the rename was interrupted again and again by other renames or \
-    by slow servers; nothing was renamed; try again";
-const NOT_UPGRADED: &str = "TRYAGAIN a server is not upgraded yet, and cannot rename keys without \
+const CONTENDED: &str = "TRYAGAIN the rename was interrupted repeatedly by other renames or \
+    by slow shards; nothing was renamed; try again";
+const NOT_UPGRADED: &str = "TRYAGAIN a shard is not upgraded yet and cannot rename keys without \
     a common hash tag; nothing was renamed; try again when the upgrade is done";
 const STOPPING: &str = "ERR outcome unknown: the router is stopping";
 
-/// Carries out a RENAME and answers it.
+/// Executes a RENAME and delivers its reply to the client.
 pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, worker: Rc<Worker>) {
     let [source, target] = [1, 2].map(|place| command.arg(place).unwrap_or_default().to_vec());
     let (thread, rename) = (&worker.thread, Rename { id: 0, database, source, target });
@@ -60,8 +60,8 @@ pub(crate) async fn carry_out(command: Command, database: u8, to: Destination, w
     }
 }
 
-/// Finishes the renames that servers report as abandoned, until it is dropped. Several routers may
-/// finish the same one.
+/// Finishes the renames that shards report as abandoned, until dropped. Several routers may safely
+/// finish the same rename.
 pub(crate) async fn recover_all(worker: Rc<Worker>) {
     let under_way = Rc::new(RefCell::new(BTreeSet::new()));
     loop {
@@ -80,7 +80,7 @@ pub(crate) async fn recover_all(worker: Rc<Worker>) {
     }
 }
 
-/// Runs an attempt until its outcome is known. Its last step goes on in the background.
+/// Runs an attempt until its outcome is known. The last step continues in the background.
 async fn run(mut attempt: Attempt, worker: &Rc<Worker>) -> Outcome {
     loop {
         match (attempt.outcome(), attempt.request()) {

@@ -1,4 +1,4 @@
-//! Pure. What to do with a client's command.
+//! Pure. Decides how a client's command is routed.
 
 use resp::Command;
 use resp::commands::{self, CommandSpec, Id, Kind, Spread};
@@ -7,34 +7,34 @@ use ring::{HashTags, KeyHash, Point};
 
 use crate::walk::Walk;
 
-/// What to do with a command.
+/// The routing decision for a command.
 #[derive(Debug)]
 pub(crate) enum Route {
-    /// Answer it here.
+    /// Execute the command in the router.
     Local(&'static CommandSpec),
-    /// Send it as it is to the server of this point.
+    /// Forward the command unchanged to the shard that owns a point.
     One {
-        /// Where its key is.
+        /// The point of the command's key.
         point: Point,
-        /// Whether it may change something.
+        /// Whether the command may modify data.
         writes: bool,
-        /// Which command it is.
+        /// The entry in the command table.
         spec: &'static CommandSpec,
     },
-    /// Send each server the part with its keys.
+    /// Split the command by key across shards.
     Gather(&'static CommandSpec),
-    /// Rename a key to a name that may live on another server.
+    /// Rename a key to a name that may live on another shard.
     Rename,
-    /// Go over the whole ring.
+    /// Iterate over the whole ring.
     Walk(Box<Walk>),
-    /// Answer this error.
+    /// Reply with this error.
     Refuse(String),
-    /// It is not in the table.
+    /// The command is unknown or internal.
     Unlisted,
 }
 
-/// Decides by the command and where its keys lie. `random` is where a RANDOMKEY begins to look; a
-/// KEYS may answer so many bytes of keys.
+/// Routes a command. `random` picks the starting point for RANDOMKEY, and `max_keys_bytes` limits
+/// the size of a KEYS reply.
 pub(crate) fn route(
     command: &Command,
     hash: KeyHash,
@@ -61,7 +61,7 @@ fn keyed(command: &Command, spec: &'static CommandSpec, hash: KeyHash) -> Route 
     let mut keys = spec.key_places(command).filter_map(|place| command.arg(place));
     let one = |point| Route::One { point, writes: spec.kind == Kind::Write, spec };
     let Some(first) = keys.next() else {
-        // A script without keys runs anywhere, and always there.
+        // A script without keys can run on any shard; hashing it always picks the same one.
         return match command.arg(1) {
             Some(text) if spec.is_script() => one(Point::of(text)),
             _ => Route::Refuse(spec.arity_error()),

@@ -1,4 +1,4 @@
-//! Shell. Has the cluster keep the scripts that clients send with EVAL; nobody waits for that.
+//! Shell. A background task that stores the scripts from EVAL commands in the cluster.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use crate::client_task::submit;
 use crate::scripts::{DATABASE, keep};
 use crate::worker::Worker;
 
-/// After so long the cluster is told again of scripts that are used: it keeps them for a time, or
-/// could not keep them.
+/// Interval after which scripts in use are stored again, because stored scripts expire and an
+/// earlier attempt may have failed.
 const TELL_AGAIN_AFTER: Duration = Duration::from_secs(24 * 3_600);
 
-/// Takes new ones, one after the other.
+/// Stores each new script in turn, until the channel closes.
 pub(crate) async fn keep_all(mut news: mpsc::Receiver<Bytes>, worker: Rc<Worker>) {
     let mut again = Instant::now() + TELL_AGAIN_AFTER;
     loop {
@@ -25,7 +25,7 @@ pub(crate) async fn keep_all(mut news: mpsc::Receiver<Bytes>, worker: Rc<Worker>
                 Some(text) if worker.thread.takes_databases.get() => {
                     let reply = submit(DATABASE, keep(&text), &worker).await;
                     if !reply.as_deref().is_some_and(|reply| reply.starts_with(b"+")) {
-                        tracing::debug!(?reply, "a script is not kept in the cluster");
+                        tracing::debug!(?reply, "cannot store a script in the cluster");
                     }
                 }
                 Some(_) => {}

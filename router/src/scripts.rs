@@ -1,5 +1,5 @@
-//! Shell. The scripts that clients have sent. All data threads share them, and the cluster keeps
-//! them: a client may load one over one router and run it over another, or after a restart.
+//! Shell. The script cache shared by all data threads. Scripts are also stored in the cluster, so
+//! that a client can load one through one router and run it through another, or after a restart.
 
 use std::sync::Arc;
 
@@ -10,21 +10,21 @@ use resp::redis::{Outcome, ScriptTexts, Transaction, script_name};
 use resp::{Command, Value};
 use tokio::sync::mpsc;
 
-/// The database in which the cluster keeps them. No client can select it.
+/// The database that stores scripts. Clients cannot select it.
 pub(crate) const DATABASE: u8 = 16;
-/// How long it does. After that, a client of a new router has to send the text once more.
+/// TTL of a stored script (30 days). After that, a client of a new router must resend the script.
 const LIFE_SECONDS: &str = "2592000";
-/// New ones that may wait to be kept.
+/// Capacity of the queue of scripts waiting to be stored.
 const MAX_NEWS: usize = 256;
 
-/// See the module. Cheap to clone.
+/// A handle to the script cache. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct SharedScripts {
     texts: Arc<Mutex<ScriptTexts>>,
     news: mpsc::Sender<Bytes>,
 }
 
-/// What names scripts: a command, or the commands of a transaction.
+/// A command or transaction that may refer to scripts.
 #[derive(Debug)]
 pub(crate) enum Naming {
     Command(Command),
@@ -32,7 +32,7 @@ pub(crate) enum Naming {
 }
 
 impl Naming {
-    /// About as many bytes as it takes.
+    /// Approximate size in bytes.
     pub(crate) fn n_bytes(&self) -> usize {
         match self {
             Self::Command(command) => command.raw().len(),
@@ -49,13 +49,13 @@ impl Naming {
 }
 
 impl SharedScripts {
-    /// Without any; and those that are to be kept in the cluster.
+    /// Creates an empty cache, and a receiver for the scripts to store in the cluster.
     pub(crate) fn new() -> (Self, mpsc::Receiver<Bytes>) {
         let (news, receiver) = mpsc::channel(MAX_NEWS);
         (Self { texts: Arc::default(), news }, receiver)
     }
 
-    /// What has to be asked of the cluster before this can go on.
+    /// Returns the commands that must run first, to fetch uncached scripts and store loaded ones.
     pub(crate) fn lookups(&self, naming: &Naming) -> Vec<(&'static CommandSpec, Command)> {
         let texts = self.texts.lock();
         let mut questions: Vec<Command> = Vec::new();
@@ -75,45 +75,45 @@ impl SharedScripts {
         questions.into_iter().filter_map(spec).collect()
     }
 
-    /// Takes what the cluster answered. What it cannot say now counts as unknown: clients then send
-    /// the text.
+    /// Caches the scripts that a lookup returned. If the lookup failed, the scripts remain unknown
+    /// and the client resends them.
     pub(crate) fn learn(&self, answers: Value) {
         let Value::Array(Some(answers)) = answers else { return };
         let mut texts = self.texts.lock();
         answers.iter().filter_map(Value::as_bytes).for_each(|text| texts.keep(text));
     }
 
-    /// An EVALSHA as the EVAL that every server understands.
+    /// Rewrites EVALSHA as EVAL, so that the shard does not need to have the script cached.
     pub(crate) fn resolve(&self, command: Command) -> Command {
         let (command, new) = self.texts.lock().resolve(command);
         self.tell(new);
         command
     }
 
-    /// The same for the scripts of a transaction.
+    /// Like [`Self::resolve`], for all commands of a transaction.
     pub(crate) fn resolve_all(&self, commands: &mut [Command]) -> Result<(), &'static str> {
         let news = self.texts.lock().resolve_all(commands)?;
         self.tell(news);
         Ok(())
     }
 
-    /// Answers a SCRIPT.
+    /// Executes a SCRIPT command.
     pub(crate) fn answer(&self, command: &Command) -> Outcome {
         self.texts.lock().answer(command, scripting::check)
     }
 
-    /// Has the cluster told again of those that are used.
+    /// Causes each script to be stored again the next time it is used.
     pub(crate) fn tell_again(&self) {
         self.texts.lock().tell_again();
     }
 
     fn tell(&self, news: impl IntoIterator<Item = Bytes>) {
-        // What finds no room is told again some day.
+        // If the queue is full, the script is stored after the next periodic refresh.
         news.into_iter().for_each(|text| drop(self.news.try_send(text)));
     }
 }
 
-/// Has a server keep a script.
+/// Builds the command that stores a script in the cluster.
 pub(crate) fn keep(text: &[u8]) -> Command {
     let name = script_name(text);
     Command::new(&[b"SET", name.as_bytes(), text, b"EX", LIFE_SECONDS.as_bytes()])

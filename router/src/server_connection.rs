@@ -1,4 +1,4 @@
-//! Shell. A connection to a server, on which it knows the router.
+//! Shell. Opens a connection to a shard and performs the router handshake.
 
 use std::io;
 use std::task::{Context, Poll};
@@ -12,10 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::table::Node;
 
-/// Room for answers in each read.
+/// Buffer space reserved for each read.
 const READ_BYTES: usize = 64 * 1024;
 
-/// See the module.
+/// A connection to a shard that has completed the handshake.
 pub(crate) struct ServerConnection {
     pub(crate) stream: Stream,
     pub(crate) decoder: ReplyDecoder,
@@ -24,7 +24,7 @@ pub(crate) struct ServerConnection {
 }
 
 impl ServerConnection {
-    /// Connects, and makes sure that the server of this cluster with this volume is there.
+    /// Connects, and verifies that the shard has the expected cluster ID and incarnation.
     pub(crate) async fn open(
         node: &Node,
         cluster: &str,
@@ -32,7 +32,7 @@ impl ServerConnection {
         limits: Limits,
     ) -> io::Result<Self> {
         let Some(incarnation) = node.incarnation else {
-            return Err(io::Error::other("its volume is not known yet"));
+            return Err(io::Error::other("the shard's incarnation is not known yet"));
         };
         let stream = connect_near(&node.address).await?;
         let welcome = Welcome { answers_after_fsync: false };
@@ -50,7 +50,7 @@ impl ServerConnection {
         Ok(connection)
     }
 
-    /// Sends a command and reads its answer, where nothing else is under way.
+    /// Sends a command and reads its reply. No other command may be in flight.
     pub(crate) async fn ask(&mut self, command: &Command) -> io::Result<Bytes> {
         self.stream.write_all(command.raw()).await?;
         loop {
@@ -63,7 +63,7 @@ impl ServerConnection {
         }
     }
 
-    /// Reads what has arrived.
+    /// Reads available input. EOF is an error.
     pub(crate) fn poll_read(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.input.reserve(READ_BYTES);
         let read = std::pin::pin!(self.stream.read_buf(&mut self.input));
@@ -74,7 +74,7 @@ impl ServerConnection {
     }
 }
 
-/// The error for an answer that should have been another one: what the server says.
+/// Turns an unexpected reply into an error that quotes it.
 pub(crate) fn not_understood(reply: &[u8]) -> io::Error {
     io::Error::other(String::from_utf8_lossy(reply).trim_end().to_owned())
 }

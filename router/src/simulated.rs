@@ -1,14 +1,14 @@
-//! Shell. A router inside a simulation: all of it on the one thread of the simulation.
+//! Shell. Runs a whole router on the single thread of a simulation.
 
 use tokio::task::spawn_local;
 
 use crate::Config;
 use crate::app::{Parts, assemble};
 
-/// Runs a router until it is dropped, as in a crash. Must be inside a `LocalSet`.
+/// Runs a router until dropped, which simulates a crash. Must be called inside a `LocalSet`.
 ///
 /// # Errors
-/// It could not start, or a part of it ended by itself.
+/// Fails if the router cannot start or its control task fails.
 pub async fn run(config: Config) -> anyhow::Result<()> {
     let Parts { drain, data, control, .. } = assemble(config)?;
     for data in data {

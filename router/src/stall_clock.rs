@@ -1,20 +1,19 @@
-//! Shell. A clock that skips the time in which its thread did not run, because the process was
-//! stopped or had no processor: a server is not silent, and a command does not wait too long, while
-//! nobody was there to look.
+//! Shell. A clock that excludes time during which its thread was suspended or starved of CPU, so
+//! that a stall in the router does not make shards or commands appear to time out.
 
 use std::cell::Cell;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// Between two looks at the clock lies less, where the thread runs: it looks at least each
-/// [`LOOK_EVERY`].
+/// A longer gap between two readings is a stall, because a running thread reads the clock at least
+/// every [`LOOK_EVERY`].
 const MAX_GAP: Duration = Duration::from_millis(500);
-/// How long a thread that has nothing to do may go without a look.
+/// Maximum interval between clock readings on an idle thread.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// The clock of one thread. Its instants lie behind the system's by what the thread has missed; so
-/// they are for each other only.
+/// A per-thread clock. Its instants lag the system clock by the total stall time, so they can only
+/// be compared with each other.
 #[derive(Debug)]
 pub(crate) struct StallClock {
     looked: Cell<Instant>,
@@ -26,7 +25,7 @@ impl StallClock {
         Self { looked: Cell::new(now), missed: Cell::default() }
     }
 
-    /// Now. Whoever looks first after a gap notices it for all.
+    /// Returns the current time. The first reading after a stall accounts for it for all callers.
     pub(crate) fn now(&self) -> Instant {
         self.at(Instant::now())
     }
@@ -39,7 +38,7 @@ impl StallClock {
         now.checked_sub(self.missed.get()).unwrap_or(now)
     }
 
-    /// The system's instant for one of this clock, if nothing more is missed until then.
+    /// Converts an instant of this clock to the system clock, assuming no further stalls.
     pub(crate) fn to_system(&self, instant: Instant) -> Instant {
         instant + self.missed.get()
     }
@@ -52,7 +51,7 @@ mod tests {
     const STEP: Duration = LOOK_EVERY;
 
     #[test]
-    fn time_goes_by_while_the_thread_runs() {
+    fn time_advances_while_the_thread_runs() {
         let start = Instant::now();
         let clock = StallClock::start_at(start);
         for n in 1..=100 {
@@ -63,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pause_is_missed_whoever_looks_first() {
+    fn stalls_are_excluded() {
         let start = Instant::now();
         let clock = StallClock::start_at(start);
         let before = clock.at(start + STEP);
@@ -77,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_to_wake_is_one_of_the_system() {
+    fn deadlines_convert_to_system_time() {
         let start = Instant::now();
         let clock = StallClock::start_at(start);
         let system = start + Duration::from_secs(7);

@@ -1,6 +1,6 @@
-//! Pure. The routing table: who serves which point, merged from what the servers say of
-//! themselves. Of two claims to a point the higher epoch is the later one. A table is only a
-//! hint; a server decides itself whether it may answer.
+//! Pure. The routing table, which maps points to shards and is merged from the shards' own reports.
+//! If two shards claim a point, the higher epoch wins. The table is only a hint: each shard decides
+//! for itself whether it may serve a key.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -13,72 +13,71 @@ use ring::{HashTags, RangeMap, RangeSet, Ring, RingDocument, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
 use shard_api::{Membership, NodeView};
 
-/// A server's place in [`Table::nodes`].
+/// An index into [`Table::nodes`].
 pub(crate) type NodeIndex = u32;
 
-/// A server as a router reaches it.
+/// The identity and address of a shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Node {
-    /// Its name in the ring.
+    /// The shard's name in the ring.
     pub(crate) name: Arc<str>,
-    /// Its RESP address.
+    /// The shard's RESP address.
     pub(crate) address: Arc<str>,
-    /// Its volume, where it is known.
+    /// Identifies the shard's data, if known.
     pub(crate) incarnation: Option<Incarnation>,
 }
 
-/// With its address, as errors name it.
+/// Formats the name and address, for error messages.
 impl fmt::Display for Node {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({})", self.name, self.address)
     }
 }
 
-/// Who serves a range.
+/// The owner of a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Owner {
-    /// The server of the newest claim.
+    /// The shard with the newest claim to the range.
     Claimed {
-        /// Which server.
         node: NodeIndex,
-        /// Since which epoch.
+        /// The epoch of the claim.
         epoch: Epoch,
-        /// Whether it holds commands until a handoff is decided.
+        /// Whether the shard refuses commands for the range until a handoff is decided.
         frozen: bool,
     },
-    /// Nobody claims it. By the ring document it is this server's, which may not know it yet.
+    /// No shard claims the range yet, but the ring document assigns it to this one.
     Expected(NodeIndex),
 }
 
-/// Who serves which point.
+/// The routing table, with the cluster-wide statistics that INFO reports.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Table {
-    /// The cluster, as in the ring document; empty before the first membership.
+    /// The cluster ID from the ring document; empty before the first membership arrives.
     pub(crate) cluster: Arc<str>,
     /// The epoch of the ring document.
     pub(crate) ring_epoch: Epoch,
-    /// Which keys lie by their hash tags, by that document.
+    /// The ring document's hash tag setting.
     pub(crate) hash_tags: HashTags,
-    /// The servers, by name.
+    /// The shards, sorted by name.
     pub(crate) nodes: Vec<Node>,
-    /// Without the ranges of which nobody is known to be the owner.
+    /// The owner of each range. Ranges without a known owner are absent.
     pub(crate) owners: RangeMap<Owner>,
-    /// Whether a server is known that takes commands for database 0 alone.
+    /// Whether some shard runs an older release that supports only database 0.
     pub(crate) one_database: bool,
-    /// What the servers have stored.
+    /// Stored keys and bytes, summed over all shards.
     pub(crate) stored: Stored,
-    /// The sum over all servers.
+    /// Keyspace hits, misses and expirations, summed over all shards.
     pub(crate) lookups: Lookups,
-    /// What holds for every key.
+    /// The weakest replication of any owner, which therefore holds for every key.
     pub(crate) replication: Replication,
-    /// The renames that servers ask routers to finish.
+    /// The abandoned renames that shards need a router to finish.
     pub(crate) abandoned_renames: Vec<Rename>,
 }
 
 impl Table {
-    /// Merges what is known. Views of servers that are not in the membership are ignored, as they
-    /// cannot be reached; so are views of incarnations that are dead or were replaced. A server
-    /// that is in no ring and serves nothing is left alone: it has only begun, or is about to end.
+    /// Merges the membership with the shards' views. Ignores the claims of shards outside the
+    /// membership, which cannot be reached, and of dead or replaced incarnations. Omits a shard
+    /// that is not in the ring and serves nothing, since it is just starting or about to stop.
     pub(crate) fn build(membership: &Membership, views: &BTreeMap<String, NodeView>) -> Self {
         let document = &membership.document;
         let node = |(name, addresses): (&String, &shard_api::ServerAddresses)| {
@@ -102,7 +101,7 @@ impl Table {
             let dead = document.is_dead(&node.name, &incarnation.to_string());
             (!dead && node.incarnation == Some(incarnation)).then_some((index, view))
         });
-        // Of claims of one epoch, which only a bug could bring, the first server by name wins, so
+        // Only a bug can produce two claims with the same epoch. The first shard by name wins, so
         // that all routers agree.
         let claims = valid.flat_map(|(node, view)| {
             let claims = view.ranges.iter();
@@ -138,18 +137,17 @@ impl Table {
         }
     }
 
-    /// The server at that place.
     pub(crate) fn node(&self, index: NodeIndex) -> Option<&Node> {
         self.nodes.get(index as usize)
     }
 
-    /// Whether commands go the same ways by both.
+    /// Whether both tables route every command identically.
     pub(crate) fn routes_as(&self, other: &Self) -> bool {
         (&self.cluster, self.hash_tags, &self.nodes, &self.owners)
             == (&other.cluster, other.hash_tags, &other.nodes, &other.owners)
     }
 
-    /// The points that some server claims.
+    /// The points that some shard claims.
     pub(crate) fn claimed(&self) -> RangeSet {
         self.owners.ranges_where(|owner| matches!(owner, Owner::Claimed { .. }))
     }
@@ -160,7 +158,7 @@ impl Table {
     }
 }
 
-/// Whom the ring document names for what nobody claims.
+/// Assigns the unclaimed ranges to their owners according to the ring document.
 fn expected_owners(
     document: &RingDocument,
     unclaimed: &RangeSet,

@@ -1,5 +1,5 @@
-//! Shell. What everything on one data thread shares. Nothing here is shared with another thread but
-//! the counters, which only this one writes.
+//! Shell. The context shared by all tasks on one data thread. Only this thread writes its counters,
+//! though other threads read them.
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -18,20 +18,20 @@ use crate::metrics::{Counters, Metrics};
 use crate::scripts::SharedScripts;
 use crate::stall_clock::StallClock;
 
-/// How long a command may wait for a change of the table while the router ends, so that it gets an
-/// answer before the end.
+/// How long a command may wait for a table change during shutdown. It is short so that the client
+/// gets a reply before the router exits.
 const REFUSAL_WAIT_AT_END: Duration = Duration::from_secs(1);
 
-/// One data thread, without its clients and its connections to servers.
+/// The state of a data thread, excluding its clients and shard connections.
 pub(crate) struct Thread {
     number: usize,
     pub(crate) config: Arc<Config>,
-    /// What is measured of the whole router.
+    /// Metrics of the whole router.
     pub(crate) metrics: Arc<Metrics>,
-    /// What is counted on this thread.
+    /// Counters of this thread.
     pub(crate) counters: Arc<Counters>,
     pub(crate) clock: Arc<dyn Clock>,
-    /// Those of all threads: a client may load a script over one and run it over another.
+    /// Shared by all threads, because a client may load a script on one and run it on another.
     pub(crate) scripts: SharedScripts,
     pub(crate) awake: Awake,
     pub(crate) stall_clock: StallClock,
@@ -46,7 +46,7 @@ pub(crate) struct Thread {
 }
 
 impl Thread {
-    /// `number` tells it from the others.
+    /// `number` is the thread's index among the data threads.
     pub(crate) fn new(
         number: usize,
         config: Arc<Config>,
@@ -71,42 +71,42 @@ impl Thread {
         }
     }
 
-    /// Now, by the clock of all waits of this thread; see [`StallClock`].
+    /// The current time on the [`StallClock`], which measures all timeouts of this thread.
     pub(crate) fn now(&self) -> Instant {
         self.stall_clock.now()
     }
 
-    /// Grows when commands go other ways than before.
+    /// A counter that increases whenever routing changes.
     pub(crate) fn generation(&self) -> u64 {
         self.generation.get()
     }
 
-    /// Commands may go other ways from now on: a client that has some under way waits for their
-    /// answers first.
+    /// Signals a routing change. Each client then waits for its requests in flight before it sends
+    /// more.
     pub(crate) fn reroute(&self) {
         self.generation.set(self.generation.get() + 1);
     }
 
-    /// What the decoder takes of this client.
+    /// The decoder limits for a client, which are tighter before it authenticates.
     pub(crate) fn limits_for(&self, session: &Session) -> Limits {
         let limits = Limits::for_values(self.config.value_bytes_max);
         if session.is_locked() { limits_before_password(limits) } else { limits }
     }
 
-    /// Bounds of what servers answer.
+    /// The decoder limits for shard replies.
     pub(crate) fn reply_limits(&self) -> Limits {
         Limits { max_reply_bytes: self.config.reply_bytes_max, ..Limits::default() }
     }
 
-    /// The number of another client.
+    /// Allocates a client ID.
     pub(crate) fn next_client_id(&self) -> u64 {
         let id = self.next_client.get();
         self.next_client.set(id + 1);
-        // Unlike over all threads, and without a word between them.
+        // Striding keeps IDs unique across threads without synchronization.
         id * self.config.threads as u64 + self.number as u64 + 1
     }
 
-    /// A client connected. False where there are so many already.
+    /// Counts a new client. Returns false if the client limit has been reached.
     pub(crate) fn client_began(&self) -> bool {
         let has_room = self.metrics.clients.fetch_add(1, Relaxed) < self.config.clients_max as u64;
         if has_room {
@@ -118,12 +118,12 @@ impl Thread {
         has_room
     }
 
-    /// A client is gone.
+    /// Releases a client's share of the client limit.
     pub(crate) fn client_ended(&self) {
         self.metrics.clients.fetch_sub(1, Relaxed);
     }
 
-    /// How long a command may wait for a change of the table.
+    /// How long a command may wait for a table change.
     pub(crate) fn refusal_wait(&self) -> Duration {
         let wait = self.config.refusal_wait;
         if self.is_ending.get() { wait.min(REFUSAL_WAIT_AT_END) } else { wait }

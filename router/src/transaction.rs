@@ -1,4 +1,4 @@
-//! Pure. Where EXEC carries out a transaction.
+//! Pure. Decides whether a transaction runs on one shard or is split across several.
 
 use resp::commands::{CommandSpec, Id, Kind, Spread, lookup};
 use resp::redis::{Transaction, how_to_join_keys};
@@ -9,11 +9,11 @@ use shard_api::router_protocol::exec;
 use crate::client::Work;
 use crate::merge::Gather;
 
-/// How an EXEC goes on. Over keys that may live apart each server gets its part, so the effect of
-/// no command may depend on another.
+/// Plans an EXEC. If the keys may live on different shards, each shard gets its own part, so no
+/// command's effect may depend on another command.
 ///
 /// # Errors
-/// The text of the error reply: the transaction has to run as one, and cannot.
+/// Returns the text of a CROSSSLOT error if the transaction must be atomic but cannot be.
 pub(crate) fn work_of(transaction: Transaction, hash: KeyHash) -> Result<Work, String> {
     let Transaction { watched, commands, .. } = &transaction;
     let specs = commands.iter().filter_map(|command| lookup(command.name()));
@@ -36,14 +36,15 @@ pub(crate) fn work_of(transaction: Transaction, hash: KeyHash) -> Result<Work, S
         let remedy = how_to_join_keys(hash.hash_tags == HashTags::On);
         return Err(format!(
             "CROSSSLOT {name} in a transaction over different keys, which may live on different \
-             servers; nothing was applied; send the commands without MULTI, or {remedy}"
+             shards; nothing was applied; send the commands without MULTI, or {remedy}"
         ));
     }
     let commands: Vec<_> = specs.iter().copied().zip(transaction.commands).collect();
     Ok(Work::Gather(Box::new(Gather::of_transaction(&commands, hash))))
 }
 
-/// Whether the effect of a command is the same whatever was there.
+/// Whether a command may be part of a split transaction: its effect must not depend on prior
+/// values.
 fn is_independent(spec: &CommandSpec, command: &Command) -> bool {
     match spec.id {
         Id::Set => {
@@ -75,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn transactions_run_as_one_or_as_parts_that_do_not_depend_on_each_other() {
+    fn transactions_are_split_only_if_their_commands_are_independent() {
         assert_eq!(check(&["PING"]), "one writes false at a false");
         assert_eq!(check(&["GET a", "PING", "MGET a a"]), "one writes false at a true");
         assert_eq!(check(&["INCR a", "EXPIRE a 5"]), "one writes true at a true");

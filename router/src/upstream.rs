@@ -1,5 +1,5 @@
-//! Shell. The connection of a data thread to one server: one task that connects, writes what is
-//! queued in as few writes as possible, and gives every answer to its client.
+//! Shell. A data thread's connection to one shard. A single task connects, batches queued commands
+//! into as few writes as possible, and delivers each reply to its client.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
@@ -28,14 +28,14 @@ mod queue;
 pub(crate) use queue::Destination;
 use queue::{Flight, Queue};
 
-/// Pause between attempts to connect: at first, and at most.
+/// Initial and maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(1));
-/// How long an address that a server has left may still say something.
+/// Timeout for replies from a shard's old address after the shard has moved.
 const LEFT_WAIT: Duration = Duration::from_millis(200);
-/// Reads and writes before other tasks get their turn.
+/// Maximum rounds of reading and writing before the task yields.
 const MAX_ROUNDS: usize = 8;
 
-/// One server as one data thread reaches it.
+/// A connection from one data thread to one shard, which reconnects when it fails.
 pub(crate) struct Upstream {
     node: Node,
     cluster: Arc<str>,
@@ -44,23 +44,23 @@ pub(crate) struct Upstream {
     waker: RefCell<Option<Waker>>,
     connected: Cell<bool>,
     retired: Cell<bool>,
-    /// Whether the server is known to be at another address: whatever is at this one has ended, or
-    /// does not know that it should have.
+    /// Whether the shard has moved to another address. The process at this address has then either
+    /// stopped or not yet noticed that it was replaced.
     has_moved: Cell<bool>,
-    /// Set by the worker's clock: the connection has to be closed.
+    /// Set by the worker's tick when a reply has timed out and the connection must be closed.
     silent: Cell<bool>,
-    /// Clients with answers that are not written yet.
+    /// Clients with new replies to flush.
     answered: RefCell<Vec<Rc<Client>>>,
-    /// A second connection to a server that answers writes after their fsync. Answers come in the
-    /// order of the commands, so a read behind somebody's write would wait for the disk, too. A
-    /// client that has nothing but reads under way sends them there.
+    /// A second connection, opened if the shard acknowledges writes only after fsync. Replies
+    /// arrive in command order, so a read behind another client's write would also wait for the
+    /// disk. Clients with only reads in flight use this connection instead.
     reads: RefCell<Option<Rc<Self>>>,
-    /// Whether this is such a second connection.
+    /// Whether this is the read connection of another `Upstream`.
     is_for_reads: bool,
 }
 
 impl Upstream {
-    /// Begins to connect. Must be inside a `LocalSet`.
+    /// Spawns the connection task. Must be called inside a `LocalSet`.
     pub(crate) fn start(
         node: Node,
         cluster: Arc<str>,
@@ -85,24 +85,23 @@ impl Upstream {
         upstream
     }
 
-    /// Which server.
     pub(crate) fn node(&self) -> &Node {
         &self.node
     }
 
-    /// Whether commands go out at once.
+    /// Whether the handshake has completed and the connection is still open.
     pub(crate) fn is_connected(&self) -> bool {
         self.connected.get()
     }
 
-    /// Whether it is retired and nothing waits for it any more.
+    /// Whether the connection is retired and has no pending requests.
     pub(crate) fn is_finished(&self) -> bool {
         let is_finished =
             self.retired.get() && !self.connected.get() && self.queue.borrow().is_empty();
         is_finished && self.reads.borrow().as_ref().is_none_or(|reads| reads.is_finished())
     }
 
-    /// This connection, or, `apart`, the one for reads, if there is one.
+    /// Returns the read connection if it is requested and connected, and otherwise this one.
     pub(crate) fn link(self: Rc<Self>, apart: bool) -> Rc<Self> {
         if !apart {
             return self;
@@ -111,13 +110,13 @@ impl Upstream {
         reads.filter(|reads| reads.is_connected()).unwrap_or(self)
     }
 
-    /// Whether a command on this point has to wait. One that `overtakes` ignores refused ranges.
+    /// Fails if a command on this point must wait. One that `overtakes` ignores refused ranges.
     #[inline]
     pub(crate) fn check(&self, point: Point, overtakes: bool) -> Result<(), WaitReason> {
         self.admit(|queue| queue.blocks_point(point) && (!overtakes || queue.is_leaving()))
     }
 
-    /// Whether a command on a whole range has to wait.
+    /// Fails if a command on this range must wait.
     pub(crate) fn check_range(&self, range: &RingRange) -> Result<(), WaitReason> {
         self.admit(|queue| queue.blocks_range(range))
     }
@@ -134,15 +133,14 @@ impl Upstream {
         Ok(())
     }
 
-    /// Queues a command; the task writes it when the other ready tasks had their turn, so that the
-    /// commands of many clients make one write.
+    /// Queues a command. The connection task runs after the other ready tasks, so commands from
+    /// many clients share one write.
     pub(crate) fn send(&self, frame: &Bytes, to: Destination, writes: bool, now: Instant) {
         self.queue.borrow_mut().push(frame, Some(to), writes, now);
         self.wake();
     }
 
-    /// The server is no longer at this address or no longer there: finish what was sent, take
-    /// nothing more.
+    /// Stops reconnecting because the shard has moved or left. Requests already sent may finish.
     pub(crate) fn retire(&self, has_moved: bool) {
         if let Some(reads) = &*self.reads.borrow() {
             reads.retire(has_moved);
@@ -155,7 +153,7 @@ impl Upstream {
         self.wake();
     }
 
-    /// Fails what waited too long for a connection, and gives up a connection that is silent.
+    /// Fails requests that waited too long for a connection, and closes an unresponsive connection.
     pub(crate) fn watch_over(&self, now: Instant) {
         if let Some(reads) = &*self.reads.borrow() {
             reads.watch_over(now);
@@ -187,7 +185,7 @@ impl Upstream {
         }
     }
 
-    /// Lives until the server is retired and everything sent is answered.
+    /// Connects and reconnects until the upstream is retired and has no pending requests.
     async fn run(self: Rc<Self>) {
         let Thread { config, .. } = &*self.thread;
         let mut pause = BACKOFF.0;
@@ -196,7 +194,7 @@ impl Upstream {
             let (token, limits) = (config.access.token.as_ref(), self.thread.reply_limits());
             let connecting = ServerConnection::open(&self.node, &self.cluster, token, limits);
             match timeout(config.server_wait, connecting).await {
-                // Whatever waited for it has been given up already.
+                // Retiring has already handed the queued requests back to their clients.
                 Ok(Ok(_)) if self.retired.get() => break,
                 Ok(Ok(connection)) => {
                     (pause, reported) = (BACKOFF.0, false);
@@ -207,7 +205,7 @@ impl Upstream {
                         && !self.retired.get()
                     {
                         let server = &*self.node.name;
-                        tracing::warn!(server, %error, "lost the connection to a server");
+                        tracing::warn!(server, %error, "lost the connection to a shard");
                     }
                     self.lose();
                 }
@@ -215,9 +213,9 @@ impl Upstream {
                     if !std::mem::replace(&mut reported, true) {
                         let error = match failed {
                             Ok(Err(error)) => error.to_string(),
-                            _ => "no answer in time".to_owned(),
+                            _ => "timed out".to_owned(),
                         };
-                        tracing::warn!(server = %self.node, error, "cannot reach a server");
+                        tracing::warn!(shard = %self.node, error, "cannot reach a shard");
                     }
                 }
             }
@@ -241,17 +239,17 @@ impl Upstream {
         }
     }
 
-    /// Whether nothing more is to be done on this connection.
+    /// Whether the connection has no more work and can be closed.
     fn is_done(&self) -> bool {
         let queue = self.queue.borrow();
         queue.is_over() || (queue.is_empty() && (self.retired.get() || queue.is_leaving()))
     }
 
     async fn drive(&self, mut connection: ServerConnection) -> io::Result<()> {
-        // Something may have come right behind the answer to the greeting.
+        // More input may have arrived together with the handshake reply.
         self.take_replies(&mut connection.decoder, &mut connection.input)?;
-        // Without the cooperative budget, which would cut reads short while many clients are
-        // flushed: `poll` bounds its own turn.
+        // Opt out of tokio's cooperative budget, which would cut reads short while many clients are
+        // being flushed. `poll` yields on its own.
         tokio::task::unconstrained(poll_fn(|cx| self.poll(&mut connection, cx))).await
     }
 
@@ -262,10 +260,10 @@ impl Upstream {
     ) -> Poll<io::Result<()>> {
         for _ in 0..MAX_ROUNDS {
             if self.silent.take() {
-                return Poll::Ready(Err(io::Error::other("no answer in time")));
+                return Poll::Ready(Err(io::Error::other("timed out")));
             }
             let now = self.thread.now();
-            // What the server has said comes first: it may be that it takes nothing more.
+            // Read before writing: the shard may have announced that it accepts no more commands.
             let reading = match connection.poll_read(cx) {
                 Poll::Ready(read) => {
                     read?;
@@ -303,7 +301,7 @@ impl Upstream {
         }
     }
 
-    /// Gives out the answers that have arrived, and writes them to the clients.
+    /// Decodes the buffered replies, delivers them to their clients, and flushes those clients.
     pub(crate) fn take_replies(
         &self,
         decoder: &mut ReplyDecoder,
@@ -320,11 +318,11 @@ impl Upstream {
                 continue;
             }
             let Some((flight, number)) = self.queue.borrow_mut().pop() else {
-                return Err(io::Error::other("an answer to nothing"));
+                return Err(io::Error::other("the shard sent an unsolicited reply"));
             };
             if flight.destination.is_none() {
                 if !reply.starts_with(b"+") {
-                    return Err(io::Error::other("the server does not resume a range"));
+                    return Err(io::Error::other("the shard failed to resume a range"));
                 }
                 continue;
             }
@@ -349,7 +347,7 @@ impl Upstream {
         Ok(())
     }
 
-    /// Gives every client whose command was under way what is true of it.
+    /// Handles a lost connection by retrying or failing each pending request, as is safe.
     fn lose(&self) {
         let lost = self.queue.borrow_mut().take_lost(self.thread.now());
         let repeatable = lost.repeatable_reads();
@@ -377,16 +375,15 @@ impl Upstream {
         }
     }
 
-    /// Writes the answers that were given out.
+    /// Flushes the clients that have received replies.
     fn flush_clients(&self) {
         let mut clients = self.answered.take();
         clients.drain(..).for_each(|client| client.flush());
-        // Keeps the allocation.
+        // Reuse the allocation.
         self.answered.replace(clients);
     }
 
-    /// Hands everything that is queued to `socket`, as if it took all of it; see
-    /// [`crate::hot_paths`].
+    /// Passes all queued bytes to `socket` and marks them as written. Used by [`crate::hot_paths`].
     pub(crate) fn write(&self, now: Instant, socket: impl FnMut(&[u8])) {
         let mut queue = self.queue.borrow_mut();
         queue.output().pieces().for_each(socket);

@@ -1,23 +1,23 @@
-//! Pure. Why a command cannot be sent now, and the error if that lasts too long.
+//! Pure. The reasons why a command cannot be sent yet, and the error if the wait times out.
 
 use std::time::Duration;
 
 use shard_api::router_protocol::Refusal;
 
-/// Why a command waits. Nothing of it was applied.
+/// Why a command is waiting. No waiting request has modified any data.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WaitReason {
-    /// The range is held until a handoff or a rename is decided.
+    /// The range is frozen until a handoff or a rename is decided.
     Frozen,
-    /// The server no longer owns the range and the new owner is not known yet.
+    /// The shard no longer owns the range, and the new owner is not known yet.
     Moved,
-    /// The server does not serve yet; why.
+    /// The shard is not serving yet, for the given reason.
     Loading(String),
-    /// No server claims the range; whose it should be.
+    /// No shard claims the range. Holds the expected owner, if known.
     Unowned(Option<String>),
-    /// The queue to the server is full; its name.
+    /// The queue to the named shard is full.
     Busy(String),
-    /// The connection was lost before the command was sent, or before a read was answered.
+    /// The connection was lost before the command was sent, or before a read got its reply.
     Lost,
 }
 
@@ -32,29 +32,29 @@ impl From<Refusal> for WaitReason {
 }
 
 impl WaitReason {
-    /// Whether it is a pause by a change of owner.
+    /// Whether the wait counts as a handoff pause.
     pub(crate) fn is_handoff(&self) -> bool {
         matches!(self, Self::Frozen | Self::Moved)
     }
 
-    /// The error for the client after so long a wait.
+    /// The error text for a command that timed out after `waited`.
     pub(crate) fn error(&self, waited: Duration) -> String {
         let seconds = waited.as_secs_f64();
         let cause = match self {
             Self::Frozen => {
-                "the key's range is changing its server, or the key is being renamed".to_owned()
+                "the key's range is being handed off, or the key is being renamed".to_owned()
             }
-            Self::Moved => "the new server of the key's range is not known".to_owned(),
-            Self::Loading(why) => format!("the key's server does not serve yet: {why}"),
+            Self::Moved => "the new owner of the key's range is not known".to_owned(),
+            Self::Loading(why) => format!("the key's shard is not serving yet: {why}"),
             Self::Unowned(Some(server)) => {
-                format!("no server serves the key's range; it belongs to {server}")
+                format!("no shard serves the key's range; it belongs to {server}")
             }
-            Self::Unowned(None) => "no server serves the key's range".to_owned(),
-            Self::Busy(server) => format!("server {server} takes commands too slowly"),
-            Self::Lost => "the connection to the key's server was lost".to_owned(),
+            Self::Unowned(None) => "no shard serves the key's range".to_owned(),
+            Self::Busy(server) => format!("shard {server} is overloaded"),
+            Self::Lost => "the connection to the key's shard was lost".to_owned(),
         };
         let remedy = match self {
-            Self::Unowned(_) => "; if it stays so, the cluster's status says what to do",
+            Self::Unowned(_) => "; if this persists, check the cluster's status",
             _ => "",
         };
         format!(

@@ -1,7 +1,7 @@
-//! Pure. Commands about the whole ring (SCAN, KEYS, DBSIZE, FLUSHALL, RANDOMKEY): piece by piece in
-//! point order, each piece inside one segment of the table at the time it is sent.
+//! Pure. Commands that cover the whole ring: SCAN, KEYS, DBSIZE, FLUSHALL and RANDOMKEY. They run
+//! in chunks, in point order. Each chunk lies within one range of the table when it is sent.
 //!
-//! Every point is covered by exactly one piece that was executed, however owners change between.
+//! Exactly one executed chunk covers each point, even if ranges change owner during the walk.
 
 use std::collections::BTreeMap;
 
@@ -13,24 +13,24 @@ use shard_api::router_protocol::{self, ALL_DATABASES, parse_piece_reply};
 
 use crate::error_replies::{NOT_UNDERSTOOD, error_with_note, keep_error};
 
-/// Pieces under way at a time, for commands whose answer does not depend on the order of pieces.
+/// Maximum chunks in flight, for commands whose reply does not depend on the order of chunks.
 const PIECES_AT_ONCE: usize = 16;
-/// Answered pieces after which a SCAN answers with what it has.
+/// Number of completed chunks after which SCAN returns the keys it has found so far.
 const MAX_SCAN_PIECES: usize = 64;
-/// Keys that one piece of a KEYS lists.
+/// Keys listed per chunk of KEYS.
 const KEYS_PIECE: usize = 1_000;
-/// Keys that one piece of a DBSIZE counts.
+/// Keys counted per chunk of DBSIZE.
 const COUNT_PIECE: usize = 10_000;
-/// Keys that one piece of a FLUSHALL removes.
+/// Keys removed per chunk of FLUSHALL.
 const FLUSH_PIECE: usize = 1_000;
 
-/// One command about the whole ring, under way.
+/// A ring-wide command in progress.
 #[derive(Debug)]
 pub(crate) struct Walk {
     what: What,
-    /// What is not covered and not under way; the last range is the next one.
+    /// A stack of the ranges that are neither done nor in flight.
     todo: Vec<RingRange>,
-    /// Pieces under way, by number.
+    /// The chunks in flight, by number.
     pieces: BTreeMap<u32, RingRange>,
     started: u32,
     answered: usize,
@@ -75,7 +75,7 @@ impl Walk {
         Ok(Self::new(What::Scan { cursor: cursor_at(start), count, options }, range))
     }
 
-    /// `KEYS pattern`, with so many bytes of keys at most.
+    /// `KEYS pattern`, which fails if the matching keys exceed `max_bytes`.
     pub(crate) fn keys(pattern: Bytes, max_bytes: usize) -> Self {
         let options = [Bytes::from_static(b"MATCH"), pattern];
         Self::new(What::Keys { options, max_bytes }, [RingRange::FULL])
@@ -86,26 +86,26 @@ impl Walk {
         Self::new(What::Count, [RingRange::FULL])
     }
 
-    /// `FLUSHALL`, which is of all databases, and `FLUSHDB`.
+    /// `FLUSHALL` if `all_databases` is set, and otherwise `FLUSHDB`.
     pub(crate) fn flush(all_databases: bool) -> Self {
         Self::new(What::Flush { all_databases }, [RingRange::FULL])
     }
 
-    /// Where servers have one alone, they do not know the word for all.
+    /// Omits the all-databases option, which shards that support only database 0 would reject.
     pub(crate) fn keep_to_one_database(&mut self) {
         if let What::Flush { all_databases } = &mut self.what {
             *all_databases = false;
         }
     }
 
-    /// `RANDOMKEY`: the first key from this point on.
+    /// `RANDOMKEY`: finds the first key at or after `from`, wrapping around the ring.
     pub(crate) fn random_key(from: Point) -> Self {
         let after = RingRange::new(from, Point::MAX);
         let before = from.previous().and_then(|last| RingRange::new(Point::MIN, last));
         Self::new(What::RandomKey, before.into_iter().chain(after))
     }
 
-    /// The command that it is.
+    /// The name of the client's command.
     pub(crate) const fn name(&self) -> &'static str {
         match self.what {
             What::Scan { .. } => "SCAN",
@@ -117,12 +117,12 @@ impl Walk {
         }
     }
 
-    /// Whether a piece of it may change something.
+    /// Whether the command modifies data.
     pub(crate) fn writes(&self) -> bool {
         matches!(self.what, What::Flush { .. })
     }
 
-    /// Where the next piece begins, if one may be sent now.
+    /// The first point of the next chunk, or `None` if no chunk may be sent now.
     pub(crate) fn next_start(&self) -> Option<Point> {
         let at_once = match self.what {
             What::Scan { .. } | What::RandomKey => 1,
@@ -134,8 +134,8 @@ impl Walk {
         self.todo.last().map(RingRange::start)
     }
 
-    /// Takes the next piece, which begins at [`Self::next_start`] and ends at or before
-    /// `segment_last`: its number and the command for it.
+    /// Takes the next chunk, which starts at [`Self::next_start`] and ends at or before
+    /// `segment_last`. Returns its number and its encoded command.
     pub(crate) fn take_piece(&mut self, segment_last: Point) -> Option<(u32, Bytes)> {
         let todo = self.todo.pop()?;
         let piece = RingRange::new(todo.start(), todo.last().min(segment_last))?;
@@ -146,19 +146,19 @@ impl Walk {
         Some((number, self.frame(piece)))
     }
 
-    /// Keys have moved to other points, perhaps behind it: what removes them begins anew.
+    /// Restarts a flush after the hash function changed, since keys may have moved behind it.
     pub(crate) fn rehash(&mut self) {
         if self.writes() {
             self.todo = vec![RingRange::FULL];
         }
     }
 
-    /// The piece was not executed; it is to be sent again.
+    /// Requeues a chunk that was not executed.
     pub(crate) fn give_back(&mut self, number: u32) {
         self.todo.extend(self.pieces.remove(&number));
     }
 
-    /// The server's answer to a piece.
+    /// Records a shard's reply to a chunk.
     pub(crate) fn answer(&mut self, number: u32, reply: &Bytes) {
         let Some(piece) = self.pieces.remove(&number) else { return };
         self.answered += 1;
@@ -187,7 +187,7 @@ impl Walk {
         if next.is_some_and(|next| next <= piece.start()) {
             return self.fail(NOT_UNDERSTOOD);
         }
-        // Beyond the piece there is nothing left of it.
+        // Requeue the rest of the chunk, unless the next key lies beyond it.
         self.todo.extend(next.and_then(|next| RingRange::new(next, piece.last())));
     }
 
@@ -196,7 +196,7 @@ impl Walk {
         keep_error(&mut self.error, error);
     }
 
-    /// Changes when the first piece is answered of those that are not.
+    /// A value that changes whenever the first outstanding chunk completes.
     pub(crate) fn progress(&self) -> u128 {
         if let What::Scan { .. } | What::RandomKey = self.what {
             return self.answered as u128;
@@ -205,16 +205,16 @@ impl Walk {
         first.map_or(u128::MAX, |point| point.0)
     }
 
-    /// Whether nothing is under way and nothing has to be sent any more.
+    /// Whether no chunk is in flight or remains to be sent.
     pub(crate) fn is_done(&self) -> bool {
         self.pieces.is_empty() && (self.todo.is_empty() || self.is_satisfied())
     }
 
-    /// The answer for the client.
+    /// Builds the client's reply.
     pub(crate) fn finish(self) -> Value {
         if let Some(error) = self.error {
             let has_removed = matches!(self.what, What::Flush { .. }) && self.count > 0;
-            let note = format!(" ({} keys were removed before)", self.count);
+            let note = format!(" ({} keys were already removed)", self.count);
             return error_with_note(&error, if has_removed { &note } else { "" });
         }
         match self.what {
@@ -246,7 +246,7 @@ impl Walk {
         router_protocol::piece(name, range, limit, options).into_raw()
     }
 
-    /// Whether the answer is complete although points are left.
+    /// Whether the walk can stop before it has covered the whole ring.
     fn is_satisfied(&self) -> bool {
         if self.error.is_some() {
             return true;
@@ -254,7 +254,7 @@ impl Walk {
         match &self.what {
             What::RandomKey => !self.keys.is_empty(),
             What::Scan { cursor, count, .. } => {
-                // A piece may end between keys that share a cursor: then all of them come now.
+                // A chunk may end between keys that share a cursor; continue until it advances.
                 let rest = self.todo.last();
                 let moved = rest.is_none_or(|range| cursor_at(range.start().0) > *cursor);
                 let enough = self.keys.len() >= *count || self.answered >= MAX_SCAN_PIECES;

@@ -1,5 +1,4 @@
-//! Shell. The clients of one data thread, its connections to the servers, and the table by which it
-//! sends.
+//! Shell. The state of one data thread: its clients, shard connections and routing table.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -18,13 +17,13 @@ use crate::thread::Thread;
 use crate::upstream::Upstream;
 use crate::wait_reason::WaitReason;
 
-/// The server of a point.
+/// The result of looking up a point's owner.
 pub(crate) struct Owned {
-    /// Its place in the table.
+    /// The shard's index in the table.
     pub(crate) node: NodeIndex,
-    /// The connection to it.
+    /// The connection to the shard.
     pub(crate) upstream: Rc<Upstream>,
-    /// The segment around the point.
+    /// The range of the table that contains the point.
     pub(crate) range: RingRange,
 }
 
@@ -33,7 +32,7 @@ pub(crate) struct Worker {
     pub(crate) thread: Rc<Thread>,
     table: RefCell<Arc<Table>>,
     upstreams: RefCell<Vec<Rc<Upstream>>>,
-    /// Connections to servers that are gone or elsewhere, with commands that are not answered yet.
+    /// Connections to shards that have moved or left, kept until their pending requests finish.
     retired: RefCell<Vec<Rc<Upstream>>>,
     clients: RefCell<BTreeMap<u64, Rc<Client>>>,
     client_gone: Notify,
@@ -41,7 +40,7 @@ pub(crate) struct Worker {
 }
 
 impl Worker {
-    /// Knows no server yet.
+    /// Creates a worker with an empty routing table.
     pub(crate) fn new(thread: Thread) -> Rc<Self> {
         Rc::new(Self {
             thread: Rc::new(thread),
@@ -54,8 +53,8 @@ impl Worker {
         })
     }
 
-    /// The server to send a command on this point to. With `by_table` a range that the table
-    /// knows to be held is not tried.
+    /// Looks up the shard that owns `point`. With `by_table`, fails if the table shows the range as
+    /// frozen.
     pub(crate) fn owner(&self, point: Point, by_table: bool) -> Result<Owned, WaitReason> {
         let table = self.table.borrow();
         let expected = match table.owners.entry(point) {
@@ -73,12 +72,12 @@ impl Worker {
         Err(WaitReason::Unowned(expected.map(ToString::to_string)))
     }
 
-    /// The renames that servers ask routers to finish.
+    /// The abandoned renames that shards need a router to finish.
     pub(crate) fn abandoned_renames(&self) -> Vec<Rename> {
         self.table.borrow().abandoned_renames.clone()
     }
 
-    /// Goes over to another table. Connections to servers that stay are kept.
+    /// Switches to a new routing table, keeping the connections to unchanged shards.
     pub(crate) fn install(&self, table: Arc<Table>) {
         self.thread.takes_databases.set(!table.one_database);
         if self.table.borrow().routes_as(&table) {
@@ -107,7 +106,7 @@ impl Worker {
         self.clients.borrow().values().filter(is_stalled).for_each(|client| client.wake());
     }
 
-    /// Ends every connection to a server as soon as nothing on it is unanswered.
+    /// Closes each shard connection once it has no pending requests.
     pub(crate) fn leave_servers(&self) {
         self.retire(self.upstreams.take());
     }
@@ -123,18 +122,18 @@ impl Worker {
         self.retired.borrow_mut().extend(upstreams);
     }
 
-    /// Whether the router ends, and no connection to a server is left.
+    /// Whether the router is shutting down and all shard connections have closed.
     pub(crate) fn has_left(&self) -> bool {
         let is_alone = self.upstreams.borrow().is_empty() && self.retired.borrow().is_empty();
         self.thread.is_ending.get() && is_alone
     }
 
-    /// The connections to the servers, in the order of the table.
+    /// The shard connections, in table order.
     pub(crate) fn upstreams(&self) -> Vec<Rc<Upstream>> {
         self.upstreams.borrow().clone()
     }
 
-    /// Lets every connection to a server look after its waiting commands, and samples for INFO.
+    /// Enforces the timeouts of all shard connections, and samples statistics for INFO.
     pub(crate) fn tick(&self) {
         self.retired.borrow_mut().retain(|upstream| !upstream.is_finished());
         let mut upstreams = self.upstreams();
@@ -146,12 +145,12 @@ impl Worker {
         self.sampler.borrow_mut().record(clock.monotonic(), commands, bytes);
     }
 
-    /// A client to wake when the table changes, and to end with the router.
+    /// Registers a client, so that it is woken on table changes and at shutdown.
     pub(crate) fn client_began(&self, id: u64, client: &Rc<Client>) {
         self.clients.borrow_mut().insert(id, Rc::clone(client));
     }
 
-    /// The client is gone.
+    /// Unregisters a client.
     pub(crate) fn client_ended(&self, id: u64) {
         self.clients.borrow_mut().remove(&id);
         self.client_gone.notify_one();
@@ -164,13 +163,13 @@ impl Worker {
         }
     }
 
-    /// Has every client end as soon as nothing of it is unanswered.
+    /// Starts the drain: each client is closed as soon as it is idle.
     pub(crate) fn drain_clients(&self) {
         self.thread.is_ending.set(true);
         self.clients.borrow().values().for_each(|client| client.wake());
     }
 
-    /// Tells every client that no more commands are taken.
+    /// Stops reading from all clients, including busy ones.
     pub(crate) fn end_clients(&self) {
         for client in self.clients.borrow().values() {
             client.core.borrow_mut().connection.stop_reading();
@@ -178,7 +177,7 @@ impl Worker {
         }
     }
 
-    /// What INFO and TIME tell.
+    /// Collects the data that INFO and TIME report.
     pub(crate) fn facts(&self) -> Facts {
         let table = self.table.borrow();
         let connected = self.upstreams.borrow().iter().filter(|up| up.is_connected()).count();

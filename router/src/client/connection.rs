@@ -14,9 +14,9 @@ use tokio::sync::oneshot;
 use crate::metrics::Counters;
 use crate::output::Output;
 
-/// Room for a read at first, and at most unless one argument is longer.
+/// Initial and maximum read size. A long argument may exceed the maximum.
 const READ_BYTES: (usize, usize) = (4 * 1024, 64 * 1024);
-/// The most room that is made at a time for a long argument.
+/// Maximum buffer space reserved at a time for a long argument.
 const LONG_READ_BYTES: usize = 1024 * 1024;
 
 /// Where a client's replies go.
@@ -42,13 +42,13 @@ impl Sink {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Lifecycle {
     Open,
-    /// Nothing more is read, but the commands that have arrived are executed and get their replies.
+    /// Reading has stopped, but the commands already received still run and get replies.
     Closing,
     /// The router has disconnected the client, and drops every reply that still arrives for it.
     Closed,
 }
 
-/// Turns a client's bytes into commands, and writes its output.
+/// Decodes a client's input into commands, and writes its output.
 pub(crate) struct Connection {
     sink: Sink,
     lifecycle: Lifecycle,
@@ -59,7 +59,7 @@ pub(crate) struct Connection {
     read_bytes: usize,
     write_failed: bool,
     pub(super) output: Output,
-    /// Whether the replies to a transaction's commands wait to share a write with that of EXEC.
+    /// Whether the replies to queued commands are held back to share a write with the EXEC reply.
     pub(crate) awaits_exec: bool,
 }
 
@@ -109,7 +109,7 @@ impl Connection {
         self.output.clear();
     }
 
-    /// Gives up the socket, and returns it if it should be shut down gracefully.
+    /// Releases the socket, and returns it if it should be shut down gracefully.
     pub(crate) fn take_stream(&mut self) -> Option<TcpStream> {
         let is_graceful = self.lifecycle == Lifecycle::Closing && self.output.is_empty();
         match std::mem::replace(&mut self.sink, Sink::Once(None)) {
@@ -122,7 +122,7 @@ impl Connection {
         self.decoder.set_limits(limits);
     }
 
-    /// The next command, if all of it has arrived.
+    /// Decodes the next command. Returns `None` until it has arrived in full.
     #[inline]
     pub(crate) fn decode(&mut self) -> Result<Option<Decoded>, ProtocolError> {
         while self.is_open() || !self.input.is_empty() || !self.ahead.is_empty() {
@@ -150,7 +150,7 @@ impl Connection {
         &mut self.input
     }
 
-    /// Reads once from the socket, into the read-ahead if the client `is_held_up`.
+    /// Reads once from the socket. If the client `is_held_up`, reads into the read-ahead buffer.
     pub(crate) fn poll_read(
         &mut self,
         is_held_up: bool,
@@ -158,7 +158,7 @@ impl Connection {
         cx: &mut Context<'_>,
     ) -> Poll<()> {
         let Sink::Stream(stream) = &mut self.sink else { return Poll::Pending };
-        // A reset ends the input like a close: what has arrived is still executed.
+        // Treat a reset like EOF, so that the commands already received are still executed.
         let mut read =
             |to: &mut BytesMut| pin!(stream.read_buf(to)).poll(cx).map(|n| n.unwrap_or(0));
         let n = if is_held_up {
@@ -180,8 +180,8 @@ impl Connection {
         Poll::Ready(())
     }
 
-    /// Writes as much output as the socket takes, and drops the output if that fails. A
-    /// [`Sink::Once`] gets its output in one piece, when it `is_complete`.
+    /// Writes as much output as the socket accepts, and drops the output if the write fails. A
+    /// [`Sink::Once`] gets all its output at once, when `is_complete` is set.
     pub(super) fn flush(&mut self, is_complete: bool, counters: &Counters, cx: &mut Context<'_>) {
         self.awaits_exec = false;
         match &mut self.sink {
@@ -203,7 +203,7 @@ impl Connection {
             Sink::Once(sender) if is_complete && !self.output.is_empty() => {
                 let reply = self.output.take();
                 if let Some(sender) = sender.take() {
-                    // The submitter may be gone, and nobody else wants the reply.
+                    // The submitter may have gone away, in which case nobody needs the reply.
                     let _ = sender.send(reply);
                 }
             }

@@ -1,4 +1,4 @@
-//! Pure. The requests that a client has in flight, and what they require of its next command.
+//! Pure. Tracks a client's requests in flight and the ordering constraints on its next command.
 //!
 //! A shard that refuses a multi-key command marks the range of the refused key, but not those of
 //! the command's other keys. A later command of the same client on one of those keys would overtake
@@ -43,7 +43,7 @@ impl InFlight {
         }
     }
 
-    /// Whether a command on this point has to wait.
+    /// Whether a command on this point conflicts with a multi-key request in flight.
     #[inline]
     pub(super) fn hinders(&self, point: Point, writes: bool) -> bool {
         self.keys.len() >= MAX_KEYS
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn writes_wait_for_all_and_reads_for_writes() {
+    fn only_two_reads_of_a_key_do_not_conflict() {
         let mut keys = InFlight::default();
         keys.add();
         assert!(!keys.hinders(Point(1), true));
@@ -84,6 +84,6 @@ mod tests {
         keys.remove();
         assert!(!keys.hinders(Point(2), true));
         (0..MAX_KEYS as u128).for_each(|n| keys.add_key(Point(n), false));
-        assert!(keys.hinders(Point(u128::MAX), false), "too many to go on");
+        assert!(keys.hinders(Point(u128::MAX), false), "over the key limit");
     }
 }

@@ -9,8 +9,8 @@ use ring::HashTags;
 use super::slot::{Slot, Work};
 use crate::output::Output;
 
-/// The commands whose replies are not in the output yet. A command's *sequence* number never
-/// changes; its *place* counts from the front of the queue.
+/// The commands whose replies have not reached the output buffer. A command's *sequence* number
+/// never changes; its *position* is its index from the front of the queue.
 #[derive(Default)]
 pub(crate) struct Pipeline {
     slots: VecDeque<Slot>,
@@ -29,12 +29,12 @@ impl Pipeline {
         self.slots.is_empty()
     }
 
-    /// Bytes of the queued commands.
+    /// Total size of the queued commands, in bytes.
     pub(super) fn command_bytes(&self) -> usize {
         self.command_bytes
     }
 
-    /// Bytes of the replies that wait for an earlier command.
+    /// Total size of the replies that are waiting for an earlier command, in bytes.
     pub(super) fn reply_bytes(&self) -> usize {
         self.reply_bytes
     }

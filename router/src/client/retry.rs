@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The first and the longest pause between attempts.
+/// Initial and maximum delay between attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
 /// Attempts after which a command is sent even though the table shows its range as frozen. The
 /// table may be stale, and only the shard knows.
@@ -29,7 +29,7 @@ impl Retry {
         self.due
     }
 
-    /// Whether a range that the table shows as frozen should be left alone.
+    /// Whether to hold back commands for a range that the table shows as frozen.
     pub(crate) fn trusts_table(&self) -> bool {
         self.attempts < ATTEMPTS_BY_TABLE
     }
@@ -39,7 +39,7 @@ impl Retry {
         self.is_stalled = true;
     }
 
-    /// A command came back unexecuted. The first retry is immediate; later ones back off.
+    /// Records that a request came back unexecuted. Only the first retry is immediate.
     pub(super) fn refused(&mut self, now: Instant) {
         let pause = |retries: u32| BACKOFF.0.saturating_mul(1 << retries.min(6)).min(BACKOFF.1);
         self.stall();
@@ -47,7 +47,7 @@ impl Retry {
         self.attempts = self.attempts.saturating_add(1);
     }
 
-    /// A command could not be sent. An immediate retry would fail the same way, so there is none.
+    /// Records that a command could not be sent. Skips the immediate retry, which would fail too.
     pub(crate) fn blocked(&mut self, now: Instant) {
         self.attempts = self.attempts.max(1);
         self.refused(now);

@@ -1,4 +1,4 @@
-//! Pure. One command of a client: where it is, and what is still missing of its answer.
+//! Pure. One command in a client's pipeline: what remains to be sent, and its partial reply.
 
 use std::time::Duration;
 
@@ -16,35 +16,35 @@ use crate::scripts::{self, Naming};
 use crate::wait_reason::WaitReason;
 use crate::walk::Walk;
 
-/// How long scripts are looked for; a client sends them again where that finds nothing.
+/// Timeout for a script lookup. If the lookup finds nothing, the client resends the script.
 const LOOKUP_WAIT: Duration = Duration::from_secs(1);
 
-/// A command that is not answered yet, or whose answer waits for those before it.
+/// A command that is waiting for its reply, or whose reply is waiting for earlier ones.
 pub(crate) struct Slot {
     pub(crate) protocol: Protocol,
     pub(crate) database: u8,
-    /// Bytes of the command.
+    /// Size of the command, in bytes.
     pub(crate) len: usize,
     pub(crate) work: Work,
-    /// Apart, for most never wait and all are moved.
+    /// Boxed to keep slots cheap to move, since most commands never wait.
     pub(crate) parked: Option<Box<Parked>>,
 }
 
-/// When and why a command could not be sent.
+/// Records why, and since when, a command has been waiting to be sent.
 pub(crate) struct Parked {
     pub(crate) since: Instant,
     pub(crate) why: WaitReason,
-    /// Whether some of the wait was for a handoff.
+    /// Whether a handoff caused part of the wait.
     pub(crate) handoff: bool,
-    /// When it was last sent.
+    /// When the command was last sent.
     pub(crate) sent: Instant,
-    /// How far a walk was.
+    /// The value of [`Walk::progress`] when the wait began.
     progress: u128,
 }
 
 pub(crate) enum Work {
     Done(Bytes),
-    /// For one server; `several` keys are all near that point.
+    /// A request for one shard. `several` is set if it may touch other keys colocated with `point`.
     One {
         frame: Bytes,
         point: Point,
@@ -54,16 +54,16 @@ pub(crate) enum Work {
     },
     Gather(Box<Gather>),
     Walk(Box<Walk>),
-    /// A RENAME from one server to another; `None` once that has begun.
+    /// A RENAME that may cross shards. Holds `None` once the rename has started.
     Rename(Option<Box<Command>>),
-    /// Scripts are looked for in the cluster, or kept there, before what names them goes on.
+    /// Fetches or stores scripts in the cluster before running the command that refers to them.
     Lookup {
         gather: Box<Gather>,
         then: Box<Naming>,
     },
 }
 
-/// Servers take a command for one of database 0 unless it says otherwise.
+/// Adds the database number to a frame. Shards assume database 0 by default.
 pub(crate) fn enter_database(frame: &mut Bytes, database: u8) {
     if database != 0 {
         *frame = in_database(frame, database);
@@ -71,7 +71,7 @@ pub(crate) fn enter_database(frame: &mut Bytes, database: u8) {
 }
 
 impl Slot {
-    /// Other keys lie by their hash tags than before.
+    /// Recomputes the points of the keys after the hash tag setting has changed.
     pub(crate) fn rehash(&mut self, hash_tags: HashTags) {
         let hash = KeyHash { hash_tags, database: self.database };
         match &mut self.work {
@@ -87,7 +87,7 @@ impl Slot {
         }
     }
 
-    /// What its client sent, as far as that is known still.
+    /// Reconstructs the client's command for the slow log, if it is still available.
     pub(crate) fn command(&self) -> Option<Command> {
         match &self.work {
             Work::One { frame, .. } => {
@@ -102,12 +102,12 @@ impl Slot {
         }
     }
 
-    /// How long it may wait to be sent, of what others may.
+    /// How long the command may wait to be sent, given the general limit `wait`.
     pub(crate) fn patience(&self, wait: Duration) -> Duration {
         if let Work::Lookup { .. } = self.work { wait.min(LOOKUP_WAIT) } else { wait }
     }
 
-    /// Whether something of it has to be sent.
+    /// Whether any part of the command is ready to be sent.
     pub(crate) fn is_unsent(&self) -> bool {
         match &self.work {
             Work::Done(_) => false,
@@ -118,7 +118,7 @@ impl Slot {
         }
     }
 
-    /// Whether it has to wait for commands over several keys that were sent before it.
+    /// Whether the command must wait for earlier multi-key requests.
     pub(crate) fn is_hindered(&self, in_flight: &InFlight) -> bool {
         match &self.work {
             Work::Done(_) | Work::Walk(_) | Work::Rename(_) | Work::Lookup { .. } => false,
@@ -131,7 +131,7 @@ impl Slot {
         }
     }
 
-    /// Whether it goes after everything before it, and before everything behind it.
+    /// Whether the command must run after all earlier commands and before all later ones.
     pub(crate) fn goes_alone(&self) -> bool {
         match &self.work {
             Work::Done(_) | Work::One { .. } => false,
@@ -158,7 +158,7 @@ impl Slot {
         parked.why = why;
     }
 
-    /// Its wait, if that is over: the command is done, or a walk has got past what held it up.
+    /// Takes the wait record if the command is done or its walk has made progress.
     pub(crate) fn take_parked(&mut self, is_done: bool) -> Option<Box<Parked>> {
         self.parked.as_ref()?;
         let progress = self.progress();
@@ -169,7 +169,7 @@ impl Slot {
         if let Work::Walk(walk) = &self.work { walk.progress() } else { 0 }
     }
 
-    /// Takes the answer to a part; `Some` when the command is done.
+    /// Records the reply to one part. Returns the final reply if the command is now done.
     pub(crate) fn answer(
         &mut self,
         part: u32,
@@ -185,8 +185,8 @@ impl Slot {
         self.finish_if_done(session)
     }
 
-    /// The part was not executed; `Some` when nothing else was missing, because the command has
-    /// failed already.
+    /// Requeues a part that was not executed. Returns the final reply if the command has already
+    /// failed and this was its last outstanding part.
     pub(crate) fn give_back(&mut self, part: u32, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
             Work::Done(_) | Work::Rename(_) => {}
@@ -197,7 +197,7 @@ impl Slot {
         self.finish_if_done(session)
     }
 
-    /// Gives what is unsent an error; `Some` when the command is done with that.
+    /// Fails the unsent parts. Returns the final reply if the command is now done.
     pub(crate) fn fail(&mut self, error: String, session: &mut Session) -> Option<Bytes> {
         match &mut self.work {
             Work::Done(_) | Work::One { .. } | Work::Rename(_) => return Some(error_reply(&error)),
@@ -207,7 +207,7 @@ impl Slot {
         self.finish_if_done(session)
     }
 
-    /// The scripts that were looked for, once that is over: now the command itself can go on.
+    /// Takes a finished script lookup, together with the command that was waiting for it.
     pub(crate) fn take_lookup(&mut self) -> Option<(Gather, Naming)> {
         match std::mem::replace(&mut self.work, Work::Done(Bytes::new())) {
             Work::Lookup { gather, then } if gather.is_done() => Some((*gather, *then)),
@@ -218,7 +218,7 @@ impl Slot {
         }
     }
 
-    /// The answer to a command of several parts that misses none of them.
+    /// Builds the final reply of a multi-part command if all its parts are done.
     fn finish_if_done(&mut self, session: &mut Session) -> Option<Bytes> {
         let value = match std::mem::replace(&mut self.work, Work::Done(Bytes::new())) {
             Work::Gather(gather) if gather.is_done() => gather.finish(session),
@@ -232,7 +232,7 @@ impl Slot {
     }
 }
 
-/// Servers answer with the nulls of RESP2 and the other types of RESP3.
+/// Converts a reply to the client's protocol. Shards use RESP3 types but RESP2 nulls.
 fn for_protocol(reply: Bytes, protocol: Protocol) -> Bytes {
     let may_differ = match reply.as_ref() {
         [b'$', b'-', ..] => protocol == Protocol::Resp3,

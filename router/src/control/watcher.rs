@@ -1,5 +1,4 @@
-//! Shell. A connection of its own to one server, on which it tells at once what it serves whenever
-//! that changes.
+//! Shell. Long-polls one shard over a dedicated connection for changes to the ranges it serves.
 
 use std::io;
 use std::sync::Arc;
@@ -15,8 +14,8 @@ use crate::Config;
 use crate::server_connection::{ServerConnection, not_understood};
 use crate::table::Node;
 
-/// Tells what the server claims for as long as anybody listens. While the server is away its last
-/// claims stand.
+/// Forwards the shard's views until the channel closes, reconnecting as needed. The last view stays
+/// in effect while the shard is unreachable.
 pub(super) async fn watch(
     node: Node,
     cluster: Arc<str>,
@@ -32,7 +31,7 @@ pub(super) async fn watch(
                 (pause, reported) = (BACKOFF.0, false);
             }
             if !std::mem::replace(&mut reported, true) {
-                tracing::warn!(server = %node, %error, "cannot watch a server");
+                tracing::warn!(shard = %node, %error, "cannot watch a shard");
             }
         }
         sleep(pause).await;
@@ -52,17 +51,17 @@ async fn follow(
     let mut connection = timeout(config.server_wait, connecting).await??;
     loop {
         let known = view.as_ref().map_or(0, |view| view.view);
-        // The server answers within a second even when nothing changes.
+        // The shard replies within a second even if nothing has changed.
         let question = router_protocol::watch(known);
         let reply = timeout(config.server_wait, connection.ask(&question)).await??;
         if reply.starts_with(b">") {
-            return Err(io::Error::other("the server is stopping"));
+            return Err(io::Error::other("the shard is stopping"));
         }
         let value = Value::parse(&reply).map_err(io::Error::other)?;
         let Value::Bulk(Some(json)) = &value else { return Err(not_understood(&reply)) };
         let new: NodeView = serde_json::from_slice(json).map_err(io::Error::other)?;
         if *new.server.name != *node.name || Some(new.server.incarnation) != node.incarnation {
-            return Err(io::Error::other("another server answers at its address"));
+            return Err(io::Error::other("a different shard is listening at its address"));
         }
         if view.as_ref() != Some(&new) {
             *view = Some(new.clone());

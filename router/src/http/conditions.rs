@@ -1,19 +1,19 @@
-//! Pure. Conditional requests (RFC 9110, 13): what If-Match and If-None-Match demand of a value's
-//! version. ETags are versions in quotes.
+//! Pure. Evaluates If-Match and If-None-Match (RFC 9110, section 13). A value's ETag is its version
+//! in quotes.
 
 use axum::http::HeaderMap;
 
-/// What a request demands of the value that is there.
+/// The preconditions of a request.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
     matches: Option<Tags>,
     none_matches: Option<Tags>,
 }
 
-/// What a header names.
+/// The entity tags listed in one header.
 #[derive(Debug, PartialEq, Eq)]
 enum Tags {
-    /// Any value that there is.
+    /// `*`, which matches any existing value.
     Any,
     These(Vec<Tag>),
 }
@@ -24,7 +24,7 @@ struct Tag {
     text: String,
 }
 
-/// What a server makes sure of at the moment of a change.
+/// A precondition that a shard can check atomically with a write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Guard {
     Nothing,
@@ -33,7 +33,7 @@ pub(super) enum Guard {
 }
 
 impl Conditions {
-    /// Reads both headers; an error says what is wrong.
+    /// Parses both headers. The error is a message for the client.
     pub(crate) fn of(headers: &HeaderMap) -> Result<Self, String> {
         Ok(Self {
             matches: Tags::of(headers, "If-Match")?,
@@ -41,7 +41,7 @@ impl Conditions {
         })
     }
 
-    /// The guard that demands just the same, if there is one.
+    /// Returns the guard that is equivalent to these conditions, if there is one.
     pub(super) fn guard(&self) -> Option<Guard> {
         match (&self.matches, &self.none_matches) {
             (None, None) => Some(Guard::Nothing),
@@ -54,12 +54,12 @@ impl Conditions {
         }
     }
 
-    /// Whether If-Match allows what was asked for, given the version that is there.
+    /// Whether If-Match holds for the current version, using strong comparison.
     pub(super) fn match_holds(&self, version: Option<&str>) -> bool {
         self.matches.as_ref().is_none_or(|tags| tags.have(version, false))
     }
 
-    /// Whether If-None-Match does. A weak tag is as good there.
+    /// Whether If-None-Match holds for the current version, using weak comparison.
     pub(super) fn none_match_holds(&self, version: Option<&str>) -> bool {
         !self.none_matches.as_ref().is_some_and(|tags| tags.have(version, true))
     }
@@ -74,7 +74,7 @@ impl Tags {
                 return Ok(Some(Self::Any));
             }
             read_tags(text, &mut tags).ok_or_else(|| {
-                format!("{name} takes ETags as they were answered, versions in quotes, or *")
+                format!("{name} must be * or a list of ETags (versions in double quotes)")
             })?;
         }
         Ok((!tags.is_empty()).then_some(Self::These(tags)))
@@ -92,14 +92,14 @@ impl Tags {
 }
 
 impl Tag {
-    /// The version that it names; `None` where no value can have it.
+    /// Returns the version in this tag, or `None` if the tag is weak or not a valid version.
     fn version(&self) -> Option<String> {
         let version = self.text.parse::<u64>().ok().filter(|_| !self.is_weak);
         version.filter(|version| version.to_string() == self.text).map(|_| self.text.clone())
     }
 }
 
-/// Adds the tags of a list; `None` where it is none.
+/// Parses a comma-separated list into `tags`. Returns `None` if it is malformed.
 fn read_tags(mut text: &str, tags: &mut Vec<Tag>) -> Option<()> {
     loop {
         let (is_weak, quoted) = match text.strip_prefix("W/") {
@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_server_can_check_is_left_to_it() {
+    fn simple_conditions_become_guards() {
         let version = Guard::Version("12".into());
         for (lines, guard) in [
             (&[][..], Some(Guard::Nothing)),
@@ -153,8 +153,8 @@ mod tests {
     }
 
     #[test]
-    fn conditions_hold_as_the_rfc_says() {
-        // With version 12 there, and with no value there: If-Match, If-None-Match.
+    fn conditions_follow_the_rfc() {
+        // Results are (If-Match, If-None-Match), first for version 12 and then for a missing key.
         for (line, there, absent) in [
             ("if-match: *", (true, true), (false, true)),
             ("if-match: \"12\"", (true, true), (false, true)),
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_etag_is_refused() {
+    fn malformed_etags_are_rejected() {
         for value in ["12", "\"12", "\"12\" \"13\"", "\"12\",", "x\"12\"", "", "*, \"12\""] {
             assert!(conditions(&[&format!("if-match: {value}")]).is_err(), "{value}");
         }

@@ -1,4 +1,4 @@
-//! Shell. Administration: passed on to the coordinator, or on Kubernetes told how it is done.
+//! Shell. Forwards admin requests to the coordinator. On Kubernetes, suggests a kubectl command.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,11 +16,11 @@ use super::{Administration, Api, HttpError};
 #[cfg(feature = "kubernetes")]
 use crate::kubernetes;
 
-/// The longest request.
+/// Maximum size of an admin request's body.
 const MAX_BODY_BYTES: usize = 64 * 1024;
-/// How long a connection to the coordinator may take.
+/// Timeout for connecting to the coordinator.
 const CONNECT_WAIT: Duration = Duration::from_secs(3);
-/// How long the coordinator may take.
+/// Timeout for the coordinator's response.
 const WAIT: Duration = Duration::from_secs(30);
 
 pub(super) fn routes() -> Router<Api> {
@@ -37,7 +37,7 @@ pub(super) fn routes() -> Router<Api> {
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
 }
 
-/// Passes a request on as it is, and its answer back.
+/// Forwards a request to the coordinator unchanged, and relays the response.
 async fn forward(
     State(api): State<Api>,
     method: Method,
@@ -57,7 +57,7 @@ async fn forward(
     }
 }
 
-/// The cluster's status, and what the router itself has measured.
+/// Returns the cluster status, with this router's own measurements added.
 async fn status(State(api): State<Api>, uri: Uri) -> Result<Response, HttpError> {
     let status = match &api.0.administration {
         Administration::Coordinator(coordinator) => {
@@ -104,16 +104,16 @@ async fn ask(
     let answer = client.send(method, &format!("{coordinator}{path}"), body, WAIT).await;
     answer.map_err(|cause| {
         let mut detail = format!(
-            "cannot reach the coordinator at {coordinator}: {cause}; keys are served without it"
+            "cannot reach the coordinator at {coordinator}: {cause}; keys are still served"
         );
         if is_change {
-            detail.push_str("; whether the change was accepted is in /status once it is back");
+            detail.push_str("; once it is back, check /status to see if the change was accepted");
         }
         HttpError::new(StatusCode::BAD_GATEWAY, "coordinator unavailable", detail)
     })
 }
 
-/// An answer of the coordinator for the client; what only concerns their connection stays behind.
+/// Converts the coordinator's response for the client, dropping all headers but the content type.
 fn relay(answer: Response<Bytes>) -> Response {
     let (head, body) = answer.into_parts();
     let format = head.headers.get(header::CONTENT_TYPE).cloned();

@@ -1,4 +1,4 @@
-//! Shell. Values over HTTP: `/kv/{key}`, with versions as ETags for compare-and-set.
+//! Shell. The HTTP key-value API at `/kv/{key}`, with versions as ETags for compare-and-set.
 
 use axum::extract::{FromRequest, Request, State};
 use axum::http::{HeaderMap, StatusCode, Uri, header};
@@ -10,13 +10,12 @@ use resp::{Command, Value};
 use super::conditions::{Conditions, Guard};
 use super::{Api, HttpError};
 
-/// Seconds until the value expires: asked for with PUT, told with GET.
+/// The TTL in seconds, in PUT requests and GET responses.
 const TTL_HEADER: &str = "ringkv-ttl";
 
-/// How often a change is tried that may be made over several versions, while others change the
-/// value.
+/// Maximum attempts at a conditional write that keeps racing with other writers.
 const MAX_CHANGES_TRIED: usize = 16;
-/// No value has this version.
+/// A version that no value ever has.
 const NO_VERSION: &str = "0";
 
 pub(super) async fn get(
@@ -39,7 +38,7 @@ pub(super) async fn get(
             } else {
                 StatusCode::NOT_MODIFIED.into_response()
             };
-            // A copy somewhere on the way may be old: it is to be asked about here each time.
+            // A cached response may be stale, so caches must revalidate it every time.
             let always = [(header::ETAG, &*etag(&version)), (header::CACHE_CONTROL, "no-cache")];
             let ttl_ms = ttl_ms.as_integer().filter(|ms| *ms >= 0);
             let ttl = ttl_ms.map(|ms| [(TTL_HEADER, ((ms + 999) / 1_000).to_string())]);
@@ -55,12 +54,12 @@ pub(super) async fn put(State(api): State<Api>, request: Request) -> Result<Resp
     let conditions = Conditions::of(request.headers()).map_err(bad_request)?;
     let ttl_ms = ttl_ms(request.headers())?.map(|ms| ms.to_string());
     if request.headers().contains_key(header::CONTENT_RANGE) {
-        return Err(bad_request("PUT takes a whole value, without the header Content-Range"));
+        return Err(bad_request("PUT requires a whole value; Content-Range is not supported"));
     }
     let limit = api.0.value_bytes_max;
     let value = Bytes::from_request(request, &api).await.map_err(|error| {
         if error.status() == StatusCode::PAYLOAD_TOO_LARGE {
-            let detail = format!("a value has at most {limit} bytes");
+            let detail = format!("a value may be at most {limit} bytes long");
             return HttpError::new(StatusCode::PAYLOAD_TOO_LARGE, "value too large", detail);
         }
         bad_request(error.body_text())
@@ -85,15 +84,15 @@ pub(super) async fn delete(
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 
-/// What a change has left.
+/// The result of a successful write.
 struct Changed {
     version: String,
-    /// Whether there was no value before.
+    /// Whether the write created the key.
     is_new: bool,
 }
 
-/// Makes a change where the conditions hold. What no server can check at once is checked here, and
-/// the change then made over that very version.
+/// Applies a write if the conditions hold. Conditions that a shard cannot check atomically are
+/// evaluated here, and the write is then guarded by the version that satisfied them.
 async fn change(api: &Api, words: &[&[u8]], conditions: &Conditions) -> Result<Changed, HttpError> {
     let is_put = words.first().is_some_and(|name| *name == b"RINGKV.PUT");
     let exact = conditions.guard().filter(|guard| is_put || *guard != Guard::Absent);
@@ -126,11 +125,11 @@ async fn change(api: &Api, words: &[&[u8]], conditions: &Conditions) -> Result<C
         }
         guard = version.map_or(Guard::Absent, |version| Guard::Version(version.to_owned()));
     }
-    let detail = "others change the value all the time; nothing was applied; try again";
+    let detail = "concurrent writes keep changing the value; nothing was applied; try again";
     Err(HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "too busy", detail))
 }
 
-/// Asks for the version that was there before, which servers of earlier releases do not tell.
+/// Writes unconditionally and requests the previous version, unless an older shard rejects `OLD`.
 async fn put_over_any(api: &Api, words: &[&[u8]]) -> Result<Value, HttpError> {
     match ask(api, &with(words, &[b"OLD"])).await? {
         Value::Error(error) if error == SYNTAX_ERROR => execute(api, words).await,
@@ -170,7 +169,7 @@ fn command_error(error: &str) -> HttpError {
         }
         ("ERR", text) => bad_request(text),
         ("WRONGTYPE", _) => {
-            let detail = "the key holds no string; use a Redis client for it";
+            let detail = "the key does not hold a string; use a Redis client to access it";
             HttpError::new(StatusCode::CONFLICT, "not a string", detail)
         }
         (code, text) => {
@@ -180,18 +179,18 @@ fn command_error(error: &str) -> HttpError {
     }
 }
 
-/// The key in a path, percent-decoded: any bytes.
+/// Extracts the key from the path and percent-decodes it into arbitrary bytes.
 pub(crate) fn key(uri: &Uri) -> Result<Vec<u8>, HttpError> {
-    // Something was meant by it, and would not be done.
+    // Silently ignoring a query would hide the client's mistake.
     if uri.query().is_some() {
         return Err(bad_request(
-            "a value takes no query: in a key ? is %3F, and the time to live is in the header \
-             Ringkv-Ttl, in seconds",
+            "query strings are not supported: encode ? in a key as %3F, and set the TTL with \
+             the Ringkv-Ttl header, in seconds",
         ));
     }
     let text = uri.path().strip_prefix("/kv/").unwrap_or_default();
     percent_decode(text.as_bytes())
-        .ok_or_else(|| bad_request("in a key, % is followed by two hexadecimal digits"))
+        .ok_or_else(|| bad_request("% in a key must be followed by two hexadecimal digits"))
 }
 
 fn percent_decode(mut text: &[u8]) -> Option<Vec<u8>> {
@@ -215,10 +214,10 @@ pub(crate) fn ttl_ms(headers: &HeaderMap) -> Result<Option<u64>, HttpError> {
     let Some(text) = headers.get(TTL_HEADER) else { return Ok(None) };
     let seconds = text.to_str().ok().and_then(|text| text.trim().parse::<u64>().ok());
     let ms = seconds.filter(|seconds| *seconds > 0).and_then(|seconds| seconds.checked_mul(1_000));
-    ms.map(Some).ok_or_else(|| bad_request("Ringkv-Ttl is a number of seconds, 1 at least"))
+    ms.map(Some).ok_or_else(|| bad_request("Ringkv-Ttl must be a positive number of seconds"))
 }
 
-/// A version comes as a number or, as it may be above what RESP numbers hold, as text.
+/// Reads a version, which is sent as a string if it does not fit a RESP integer.
 fn version_of(value: &Value) -> Option<String> {
     match value {
         Value::Integer(version) => Some(version.to_string()),
@@ -233,7 +232,9 @@ fn etag(version: &str) -> String {
 fn precondition_failed(version: Option<&str>) -> HttpError {
     let etag = version.map(etag);
     let detail = match &etag {
-        Some(etag) => format!("the value has version {etag} now; read it again and decide anew"),
+        Some(etag) => {
+            format!("the current version is {etag}; read the value again before retrying")
+        }
         None => "there is no value under this key".to_owned(),
     };
     let error = HttpError::new(StatusCode::PRECONDITION_FAILED, "precondition failed", detail);
@@ -249,7 +250,7 @@ fn bad_request(detail: impl Into<String>) -> HttpError {
 }
 
 fn odd_answer() -> HttpError {
-    let detail = "a server gave an answer that is not understood";
+    let detail = "a shard sent an unexpected reply";
     HttpError::new(StatusCode::BAD_GATEWAY, "bad answer", detail)
 }
 
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_query_is_no_part_of_a_key() {
+    fn a_query_string_is_rejected() {
         let read = |text: &'static str| key(&Uri::from_static(text)).ok();
         assert_eq!(read("/kv/a%3Fttl=1"), Some(b"a?ttl=1".to_vec()));
         assert_eq!(read("/kv/a?ttl=1"), None);

@@ -1,4 +1,4 @@
-//! Shell. The password of HTTP clients: `Bearer <password>`, or `Basic` with any user.
+//! Shell. Authenticates HTTP clients: `Bearer <password>`, or `Basic` with any user name.
 
 use axum::extract::{Request, State};
 use axum::http::header::{self, HeaderValue};
@@ -12,10 +12,10 @@ use shard_api::{MAX_SECRET_BYTES, credentials};
 
 use super::{Api, HttpError};
 
-/// The longest header that is looked at: user and password, encoded.
+/// Maximum length of the Authorization header, which holds the encoded user and password.
 const MAX_CREDENTIALS_BYTES: usize = 4 * MAX_SECRET_BYTES;
 
-/// Lets those pass who give the password, if one is asked for.
+/// Middleware that requires the password, if one is configured.
 pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) -> Response {
     if api.0.access.password.is_none() {
         return next.run(request).await;
@@ -25,7 +25,7 @@ pub(super) async fn check(State(api): State<Api>, request: Request, next: Next) 
         PasswordCheck::Right => next.run(request).await,
         PasswordCheck::Wrong => refuse("wrong password"),
         PasswordCheck::Unknown => {
-            let detail = "the password cannot be checked now; the log of the router says why";
+            let detail = "the password cannot be checked now; see the router's log for the cause";
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "password unknown", detail)
                 .into_response()
         }
@@ -46,7 +46,7 @@ fn password(headers: &HeaderMap) -> Option<Vec<u8>> {
 }
 
 fn refuse(title: &str) -> Response {
-    let detail = "send the header authorization: Bearer <password>, or Basic with any user";
+    let detail = "send Authorization: Bearer <password>, or use Basic with any user name";
     let mut response = HttpError::new(StatusCode::UNAUTHORIZED, title, detail).into_response();
     let schemes = HeaderValue::from_static("Basic realm=\"ringkv\", Bearer");
     response.headers_mut().insert(header::WWW_AUTHENTICATE, schemes);

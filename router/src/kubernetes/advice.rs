@@ -1,11 +1,11 @@
-//! Pure. What changes a cluster on Kubernetes: not the router, but a command of kubectl.
+//! Pure. Translates an admin request into the kubectl command that has that effect on Kubernetes.
 
 use crd::api::ClusterName;
 use serde::Deserialize;
 
 use super::Facts;
 
-/// As in the bodies of requests for a change.
+/// The fields that the body of an admin request may contain.
 #[derive(Debug, Default, Deserialize)]
 struct Wish {
     servers: Option<i64>,
@@ -14,7 +14,7 @@ struct Wish {
     incarnation: Option<String>,
 }
 
-/// What to do instead of the request with this path and body.
+/// Explains what to run instead of the request with this path and body.
 pub(crate) fn advice(cluster: &ClusterName, facts: &Facts, path: &str, body: &[u8]) -> String {
     let ClusterName { namespace, name } = cluster;
     let wish: Wish = serde_json::from_slice(body).unwrap_or_default();
@@ -29,7 +29,7 @@ pub(crate) fn advice(cluster: &ClusterName, facts: &Facts, path: &str, body: &[u
         "/add-server" => scale(specified.map(|replicas| replicas.saturating_add(count))),
         "/remove-server" => scale(specified.map(|replicas| replicas.saturating_sub(count))),
         "/accept-data-loss" => {
-            let server = wish.name.as_deref().filter(|name| is_word(name)).unwrap_or("<server>");
+            let server = wish.name.as_deref().filter(|name| is_word(name)).unwrap_or("<shard>");
             let incarnation = wish.incarnation.as_deref().filter(|text| is_word(text));
             let incarnation = incarnation.unwrap_or("<incarnation>");
             format!(
@@ -43,16 +43,16 @@ pub(crate) fn advice(cluster: &ClusterName, facts: &Facts, path: &str, body: &[u
              '{{\"spec\":{{\"hashTags\":true}}}}'"
         ),
         "/plan" => {
-            return "a cluster on Kubernetes answers no plan over HTTP; `ringkv ring` computes \
-                    rings without one"
+            return "a cluster on Kubernetes does not serve /plan; use `ringkv ring` to compute \
+                    rings offline"
                 .to_owned();
         }
         _ => scale(wish.servers),
     };
-    format!("this cluster is a KvCluster, which the operator changes: {command}")
+    format!("the operator manages this cluster; change the KvCluster instead: {command}")
 }
 
-/// Whether it may stand in a command line as it is.
+/// Whether `text` is safe to put into a shell command unquoted.
 fn is_word(text: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     (1..=ring::MAX_NAME_BYTES).contains(&text.len()) && text.bytes().all(fits)
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_change_has_its_command() {
+    fn each_admin_request_maps_to_a_kubectl_command() {
         let cluster = "apps/demo".parse().expect("a name");
         let object = DynamicObject::new("demo", &crd::api::api_resource());
         let object = Some(Arc::new(object.data(json!({ "spec": { "replicas": 3 } }))));
@@ -83,11 +83,11 @@ mod tests {
             ("/add-server", r#"{"count":2}"#, format!("{scale}5")),
             ("/remove-server", r#"{"count":7}"#, format!("{scale}1")),
             ("/hash-tags", "{}", r#"--type=merge -p '{"spec":{"hashTags":true}}'"#.to_owned()),
-            ("/accept-data-loss", "{}", format!("{accept}<server>/<incarnation>")),
+            ("/accept-data-loss", "{}", format!("{accept}<shard>/<incarnation>")),
             ("/accept-data-loss", r#"{"name":"kv-1","incarnation":"0a"}"#, {
                 format!("{accept}kv-1/0a")
             }),
-            ("/accept-data-loss", r#"{"name":"a; b"}"#, format!("{accept}<server>/<incarnation>")),
+            ("/accept-data-loss", r#"{"name":"a; b"}"#, format!("{accept}<shard>/<incarnation>")),
         ] {
             let text = advice(&cluster, &facts, path, body.as_bytes());
             assert!(text.ends_with(&command), "{path} {body}: {text}");

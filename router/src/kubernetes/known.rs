@@ -1,4 +1,4 @@
-//! Pure. What the watches have shown so far, and the membership that follows.
+//! Pure. Accumulates watch events and derives the membership from them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -15,31 +15,31 @@ use shard_api::{Hosts, Membership, ServerAddresses};
 
 use super::servers::{Place, servers};
 
-/// What there is to tell beside the table.
+/// The observed state that the admin routes need in addition to the routing table.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
-    /// The KvCluster, once it was seen and unless it was deleted.
+    /// The KvCluster, or `None` if it has not been seen yet or was deleted.
     pub(crate) object: Option<Arc<DynamicObject>>,
-    /// The ring document that the router goes by.
+    /// The ring document in use.
     pub(crate) document: Option<Arc<RingDocument>>,
-    /// Where the servers are.
+    /// The storage pod endpoints, by shard name.
     pub(crate) servers: BTreeMap<String, Place>,
 }
 
-/// See the module. Once something is known it is kept until something newer takes its place: an
-/// object or an endpoint that is away is no reason to forget where servers were.
+/// The latest state from the watches. The ring and the addresses of its shards are kept until they
+/// are replaced, even if the KvCluster or an endpoint disappears.
 pub(super) struct Known {
     cluster: ClusterName,
     facts: Facts,
-    /// Whether the list that is under way has shown the KvCluster.
+    /// Whether the list in progress has included the KvCluster.
     is_listed: bool,
     slices: Writer<EndpointSlice>,
-    /// Whether a list of slices has been seen whole.
+    /// Whether a list of EndpointSlices has completed.
     has_slices: bool,
-    /// What the pods say, from when the cluster was seen to have several copies.
+    /// The hosts' reports. `None` until the cluster is seen to use replication.
     hosts: Option<Hosts>,
-    /// With their groups and terms. While no copy of a server leads, commands may as well wait for
-    /// the last.
+    /// Each shard's last known leader, with its group and term. The entry stays while the shard has
+    /// no leader, since commands have to wait either way.
     leaders: BTreeMap<String, (Option<(u64, u64)>, ServerAddresses)>,
     published: Option<Membership>,
 }
@@ -62,7 +62,7 @@ impl Known {
         Arc::new(self.facts.clone())
     }
 
-    /// Takes news of the KvCluster. An error says why there is no newer ring document in it.
+    /// Applies a KvCluster event. An error explains why it yielded no usable ring document.
     pub(super) fn take_cluster(&mut self, event: Event<DynamicObject>) -> Result<(), String> {
         match event {
             Event::Init => self.is_listed = false,
@@ -85,13 +85,13 @@ impl Known {
         if let Some(known) = &self.facts.document {
             if known.cluster != document.cluster {
                 return Err(format!(
-                    "KvCluster {} has become another cluster; a router of it has to be started",
+                    "KvCluster {} is now another cluster; restart the router to serve it",
                     self.cluster
                 ));
             }
             if known.epoch > document.epoch {
                 return Err(format!(
-                    "the ring of KvCluster {} fell from epoch {} to {}; the older one is ignored",
+                    "the ring of KvCluster {} went from epoch {} to {}; ignoring the older ring",
                     self.cluster, known.epoch, document.epoch
                 ));
             }
@@ -101,14 +101,14 @@ impl Known {
         Ok(())
     }
 
-    /// Takes news of the endpoints. A list counts when it is whole.
+    /// Applies an EndpointSlice event. A new list takes effect only when it is complete.
     pub(super) fn take_slice(&mut self, event: &Event<EndpointSlice>) {
         self.has_slices |= matches!(event, Event::InitDone);
         self.slices.apply_watcher_event(event);
         self.place_servers();
     }
 
-    /// The pods that are to be asked who leads.
+    /// The storage pods to long-poll for leaders, or `None` if the cluster never used replication.
     pub(super) fn hosts(&mut self) -> Option<(ClusterId, BTreeMap<String, SocketAddr>)> {
         if self.has_copies() {
             self.hosts.get_or_insert_default();
@@ -120,12 +120,12 @@ impl Known {
         Some((document.cluster.parse().ok()?, pods.collect()))
     }
 
-    /// Takes their news.
+    /// Stores the hosts' latest reports.
     pub(super) fn take_hosts(&mut self, hosts: Hosts) {
         self.hosts = Some(hosts);
     }
 
-    /// Whether any server has several copies, or is to have them.
+    /// Whether any shard is replicated, or the spec requests replication.
     fn has_copies(&self) -> bool {
         self.facts.object.as_ref().is_some_and(|object| {
             let mut servers = object.data["status"]["servers"].as_array().into_iter().flatten();
@@ -142,8 +142,8 @@ impl Known {
         self.leaders.retain(|server, _| has_copies && listed.contains_key(server));
         let acting = hosts.leaders(|server, copy| listed.get(server) == Some(&copy.incarnation));
         for (server, (host, copy)) in acting {
-            // Copies that a person has given up may come back, and one whose disk hangs goes on
-            // saying that it leads.
+            // Ignore older groups and terms: replicas whose loss was accepted may return, and a
+            // replica with a hung disk keeps reporting itself as leader.
             let known = self.leaders.get(server).and_then(|(reign, _)| *reign);
             let reign = copy.reign();
             if reign.is_none() || reign >= known {
@@ -159,7 +159,7 @@ impl Known {
         }
     }
 
-    /// The membership, if it is another than the last one.
+    /// Returns the membership if it has changed since the last call.
     pub(super) fn membership(&mut self) -> Option<Membership> {
         self.place_leaders();
         let document = self.facts.document.as_ref().filter(|_| self.has_slices)?;

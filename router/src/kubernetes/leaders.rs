@@ -1,5 +1,5 @@
-//! Shell. Where servers with several copies are reached. Their hosts say so, and neither the
-//! operator nor the API server is needed for it.
+//! Shell. Finds the leaders of replicated shards by long-polling their hosts, so that failover
+//! needs neither the operator nor the API server.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -8,7 +8,7 @@ use handoff::ClusterId;
 use shard_api::{HostWatch, Hosts, Secret};
 use tokio::sync::watch;
 
-/// See the module. In a cluster that never had copies nobody is asked.
+/// A watch on all hosts. It starts lazily, so an unreplicated cluster is never polled.
 pub(super) struct Leaders {
     token: Option<Secret>,
     watch: Option<(HostWatch, watch::Receiver<Hosts>)>,
@@ -28,7 +28,7 @@ impl Leaders {
         watch.follow(hosts);
     }
 
-    /// Waits for news of any host.
+    /// Waits for a new report from any host.
     pub(super) async fn next(&mut self) -> Option<Hosts> {
         let (_, said) = self.watch.as_mut()?;
         said.changed().await.ok()?;

@@ -1,4 +1,4 @@
-//! Pure. Where the servers are, from the endpoints of their Service.
+//! Pure. Derives the shard addresses from the EndpointSlices of the storage pods' Service.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -10,16 +10,16 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use ring::RingDocument;
 use shard_api::ServerAddresses;
 
-/// Where one server is.
+/// The endpoint of one storage pod.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Place {
     pub(crate) addresses: ServerAddresses,
-    /// Whether Kubernetes says that its pod can serve.
+    /// Whether Kubernetes reports the pod as serving.
     pub(crate) is_serving: bool,
 }
 
-/// The place of each server. A server of the ring that has no endpoint now stays where it was
-/// before: its ranges fail until it is back, and whoever else gets its address is not taken for it.
+/// Returns each shard's endpoint. A ring member without one keeps its previous address. Its ranges
+/// fail until it returns, and the handshake rejects any other pod that reuses the address.
 pub(super) fn servers(
     slices: &[Arc<EndpointSlice>],
     document: &RingDocument,
@@ -52,7 +52,7 @@ mod tests {
 
     use super::*;
 
-    /// An endpoint and its conditions: `r`eady, `s`erving, `t`erminating.
+    /// Builds an endpoint. `conditions` has a letter for each of ready, serving and terminating.
     fn endpoint(name: &str, address: &str, conditions: &str) -> Endpoint {
         let is = |letter| Some(conditions.contains(letter));
         Endpoint {
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn slices_are_put_together() {
+    fn slices_are_merged() {
         let slices = [
             slice(vec![endpoint("kv-1", "10.0.0.2", "rs"), endpoint("kv-0", "10.0.0.1", "r")]),
             slice(vec![endpoint("kv-2", "fd00::3", "rs"), endpoint("", "10.0.0.9", "rs")]),
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn of_two_endpoints_of_a_moving_pod_the_living_one_is_meant() {
+    fn the_healthier_of_two_endpoints_for_a_pod_wins() {
         for (worse, better) in [("rst", ""), ("", "s"), ("s", "rs"), ("t", "st")] {
             let (old, new) =
                 (endpoint("kv-0", "10.0.0.1", worse), endpoint("kv-0", "10.0.0.2", better));
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_of_the_ring_that_is_away_stays_where_it_was() {
+    fn a_ring_member_without_an_endpoint_keeps_its_address() {
         let all = ["kv-0", "kv-1"].map(|name| endpoint(name, "10.0.0.1", "rs"));
         let ring = document(&["kv-0"]);
         let before = servers(&[slice(all.to_vec())], &ring, &BTreeMap::new());
@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn the_number_of_servers_is_bounded() {
+    fn the_number_of_shards_is_bounded() {
         let endpoints = |n: usize| {
             let names = (0..n).map(|n| format!("kv-{n}"));
             slice(names.map(|name| endpoint(&name, "10.0.0.1", "rs")).collect())

@@ -1,5 +1,5 @@
-//! Pure. `GET /status` on Kubernetes: what the operator tells in the KvCluster, and what the router
-//! knows, in the form of the coordinator's status.
+//! Pure. Builds the response to `GET /status` on Kubernetes, in the coordinator's format, from the
+//! KvCluster's status and the routing table.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +14,7 @@ use serde::de::DeserializeOwned;
 use super::Facts;
 use crate::table::{Owner, Table};
 
-/// The status of this cluster. What the KvCluster says and this release does not understand is
-/// left out.
+/// Returns the cluster status. Parts of the KvCluster that this release cannot parse are omitted.
 pub(crate) fn status(cluster: &ClusterName, facts: &Facts, table: &Table) -> Status {
     let Some(object) = facts.object.as_deref() else {
         let reason = match &facts.document {
@@ -45,7 +44,7 @@ pub(crate) fn status(cluster: &ClusterName, facts: &Facts, table: &Table) -> Sta
     status
 }
 
-/// The parts that are shown, each of them as far as it is understood.
+/// Parses each status field separately, so that one malformed field does not hide the others.
 fn read(object: &DynamicObject) -> KvClusterStatus {
     fn part<T: DeserializeOwned + Default>(object: &DynamicObject, path: &str) -> T {
         let value = object.data.pointer(path);
@@ -88,7 +87,7 @@ fn state(told: &KvClusterStatus, has_ring: bool) -> ClusterState {
     }
 }
 
-/// What is not as it shall be, in the operator's words.
+/// Collects the distinct messages of the conditions that report a deviation from the spec.
 fn reasons(conditions: &[Condition]) -> Vec<String> {
     let tells = |condition: &&Condition| {
         let is_true = condition.status == "True";
@@ -108,7 +107,7 @@ fn reasons(conditions: &[Condition]) -> Vec<String> {
     texts.filter(|text| told.insert(text.clone())).collect()
 }
 
-/// Members in the order of joining, then the others by name.
+/// Lists the ring members in joining order, followed by all other shards.
 fn servers(facts: &Facts, table: &Table, told: &[ServerState]) -> Vec<ServerStatus> {
     let document = facts.document.as_deref();
     let members = document.into_iter().flat_map(|document| &document.members);
@@ -157,7 +156,7 @@ fn role_of(told: &str) -> ServerRole {
     }
 }
 
-/// The share of the ring that each server claims.
+/// The share of the ring that each shard claims.
 fn shares(table: &Table) -> BTreeMap<&str, f64> {
     let mut shares = BTreeMap::new();
     for (range, owner) in table.owners.iter() {

@@ -13,7 +13,7 @@ impl Case {
         Self { gather: Gather::new(spec, command, KeyHash::default()) }
     }
 
-    /// Sends these keys as one part; answers its number and its words.
+    /// Sends these keys as one part. Returns the part's number and its command line.
     fn send(&mut self, keys: &[KeyIndex]) -> (u32, String) {
         let unsent = self.gather.take_unsent();
         self.gather.put_back(unsent.into_iter().filter(|key| !keys.contains(key)));
@@ -36,7 +36,7 @@ impl Case {
 }
 
 #[test]
-fn the_parts_of_a_transaction_make_one_answer() {
+fn the_parts_of_a_transaction_merge_into_one_reply() {
     let commands = ["SET a 1", "MGET a b", "DEL a b", "PING"].map(|line| {
         let command = Command::new(&line.split(' ').collect::<Vec<_>>());
         (commands::lookup(command.name()).expect("a known command"), command)
@@ -82,7 +82,7 @@ fn elements_come_in_the_order_of_the_keys() {
 }
 
 #[test]
-fn a_refused_part_is_split_anew() {
+fn a_refused_part_is_split_again() {
     let mut case = Case::new("mset a 1 b 2 c 3");
     let (all, words) = case.send(&[0, 1, 2]);
     assert_eq!(words, "mset a 1 b 2 c 3");
@@ -110,7 +110,7 @@ fn numbers_are_added() {
 }
 
 #[test]
-fn one_error_is_told_with_what_was_applied() {
+fn a_partial_failure_reports_how_much_was_applied() {
     let parts = |command: &str, first: &'static str, second: &'static str| {
         let mut case = Case::new(command);
         let (a, _) = case.send(&[0]);
@@ -124,18 +124,13 @@ fn one_error_is_told_with_what_was_applied() {
             "MSET a 1 b 2",
             "+OK\r\n",
             "-ERR disk full\r\n",
-            "ERR disk full (MSET was applied to 1 of its 2 keys; this is of the others)",
+            "ERR disk full (MSET was applied to 1 of its 2 keys; the error concerns the rest)",
         ),
         ("MSET a 1 b 2", "-ERR one\r\n", "-ERR two\r\n", "ERR one"),
         ("MSET a 1 b 2", "-ERR one\r\n", "-ERR outcome unknown\r\n", "ERR outcome unknown"),
         ("EXISTS a b", ":1\r\n", "-ERR two\r\n", "ERR two"),
-        ("EXISTS a b", ":1\r\n", "+OK\r\n", "ERR a server gave an answer that is not understood"),
-        (
-            "MGET a b",
-            "*2\r\n:1\r\n:2\r\n",
-            "*1\r\n:1\r\n",
-            "ERR a server gave an answer that is not understood",
-        ),
+        ("EXISTS a b", ":1\r\n", "+OK\r\n", "ERR a shard sent an unexpected reply"),
+        ("MGET a b", "*2\r\n:1\r\n:2\r\n", "*1\r\n:1\r\n", "ERR a shard sent an unexpected reply"),
     ] {
         assert_eq!(parts(command, first, second), error(expected));
     }
@@ -147,7 +142,7 @@ fn keys_that_were_never_sent_get_the_error() {
     let (part, _) = case.send(&[1]);
     case.gather.fail_unsent("TRYAGAIN later".into());
     case.answer(part, ":1\r\n");
-    let note = "(UNLINK was applied to 1 of its 2 keys; this is of the others)";
+    let note = "(UNLINK was applied to 1 of its 2 keys; the error concerns the rest)";
     assert_eq!(case.finish(), Value::Error(format!("TRYAGAIN later {note}").into()));
 }
 
@@ -156,7 +151,7 @@ fn of_two_sets() -> Gather {
     Gather::of_transaction(&[set("a"), set("b")], KeyHash::default())
 }
 
-/// Sends each key as a part of its own, and gives it these replies.
+/// Sends each key as a separate part, delivers these replies, and returns the resulting error.
 fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
     for (key, reply) in gather.take_unsent().into_iter().zip(replies) {
         let part = gather.sent(vec![key]);
@@ -168,15 +163,15 @@ fn error_after(mut gather: Gather, replies: [Bytes; 2]) -> String {
 }
 
 #[test]
-fn a_transaction_is_called_aborted_only_if_no_server_has_applied_its_part() {
+fn execabort_is_returned_only_if_no_shard_applied_its_part() {
     let aborted = || Bytes::from("-EXECABORT Transaction discarded because of: why\r\n");
     assert!(error_after(of_two_sets(), [aborted(), aborted()]).starts_with("EXECABORT "));
     let partial = error_after(of_two_sets(), ["*1\r\n+OK\r\n".into(), aborted()]);
-    assert!(partial.starts_with("ERR one server's part was discarded because"), "{partial}");
+    assert!(partial.starts_with("ERR one shard's part was discarded because"), "{partial}");
 }
 
 #[test]
-fn the_replies_of_all_servers_are_bounded_together() {
+fn the_combined_size_of_all_replies_is_bounded() {
     let spec = resp::commands::lookup(b"MGET").unwrap();
     let mut gather = Gather::new(spec, Command::new(&["MGET", "a", "b"]), KeyHash::default());
     let reply = Bytes::from("*1\r\n$1\r\nv\r\n");

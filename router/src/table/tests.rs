@@ -6,7 +6,7 @@ use super::*;
 
 const NAMES: [&str; 3] = ["kv-0", "kv-1", "kv-2"];
 
-/// First and last point, epoch, and whether it is frozen.
+/// A claim as (first point, last point, epoch, frozen).
 type Claimed = (u128, u128, Epoch, bool);
 
 fn incarnation(index: usize) -> Incarnation {
@@ -83,7 +83,7 @@ fn the_newest_claim_wins_and_frozen_is_kept() {
 }
 
 #[test]
-fn there_are_databases_unless_a_server_is_known_that_has_none() {
+fn databases_are_enabled_unless_a_shard_lacks_support() {
     let (name, mut older) = view(1, &[]);
     older.takes_databases = false;
     for (views, one_database) in [
@@ -112,7 +112,7 @@ fn replication_is_that_of_the_weakest_owner() {
 }
 
 #[test]
-fn what_nobody_claims_waits_for_the_server_of_the_document() {
+fn unclaimed_ranges_get_their_expected_owner_from_the_document() {
     let membership = membership();
     let ring = Ring::from_document(&membership.document).expect("a ring");
     let views = BTreeMap::from([view(0, &[(100, 199, 1, false)])]);
@@ -125,7 +125,7 @@ fn what_nobody_claims_waits_for_the_server_of_the_document() {
 }
 
 #[test]
-fn views_of_other_volumes_and_of_strangers_are_ignored() {
+fn views_of_replaced_incarnations_and_non_members_are_ignored() {
     let (name, mut replaced) = view(1, &[(0, u128::MAX, 9, false)]);
     replaced.server.incarnation = Incarnation(77);
     let (_, stranger) = view(2, &[(0, u128::MAX, 9, false)]);
@@ -139,7 +139,7 @@ fn views_of_other_volumes_and_of_strangers_are_ignored() {
 }
 
 #[test]
-fn a_leaver_is_known_by_the_document_or_by_its_view() {
+fn a_leaving_shard_is_identified_by_the_document_or_its_view() {
     let mut membership = membership();
     membership.document = membership.document.with_member_removed("kv-1").expect("removed");
     let table = Table::build(&membership, &BTreeMap::new());

@@ -1,10 +1,10 @@
-//! Pure. The queue to one server over one connection: what was sent, what waits for its answer,
-//! and which ranges the server refuses on this connection until it is told to resume.
+//! Pure. The request queue of one shard connection: unsent bytes, requests awaiting replies, and
+//! the ranges that the shard refuses on this connection until the router resumes them.
 //!
-//! Order is all: the server marks a range when it first refuses it and refuses it from then on, so
-//! a later command cannot overtake a refused one. Here a refused range is blocked until everything
-//! sent before the refusal was seen is answered (the barrier); only then the server is told to
-//! resume. So every client learns of its refused commands before it can send another one.
+//! To preserve order, a shard that refuses a range keeps refusing it, so a later command cannot
+//! overtake a refused one. The queue blocks that range until every request queued before the
+//! refusal arrived has its reply (the barrier), and only then tells the shard to resume. Each
+//! client therefore sees all its refusals before it can send another command to the range.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::rc::Rc;
@@ -18,26 +18,24 @@ use tokio::time::Instant;
 use crate::client::Client;
 use crate::output::Output;
 
-/// Whose answer it is.
+/// Identifies the client command that a reply belongs to.
 #[derive(Clone)]
 pub(crate) struct Destination {
-    /// The client.
     pub(crate) client: Rc<Client>,
-    /// Its command.
+    /// The command's sequence number in the client's pipeline.
     pub(crate) sequence: u64,
-    /// The part of the command.
+    /// The part number within a multi-part command.
     pub(crate) part: u32,
 }
 
-/// A command that is sent or about to be, and not answered.
+/// A queued or sent request that has no reply yet.
 pub(crate) struct Flight {
-    /// Whose it is; `None`: the router's own.
+    /// `None` for the router's own requests.
     pub(crate) destination: Option<Destination>,
-    /// Whether it may change something.
+    /// Whether the request may modify data.
     pub(crate) writes: bool,
-    /// When it was queued.
     queued: Instant,
-    /// Where its frame ends in the stream of this connection.
+    /// The offset in the connection's byte stream at which the request ends.
     end: u64,
 }
 
@@ -45,24 +43,24 @@ pub(crate) struct Flight {
 #[derive(Debug)]
 struct Block {
     range: RingRange,
-    /// The commands sent when the refusal was seen; all of them have to be answered.
+    /// The number of requests queued when the refusal arrived. All of them must get replies first.
     barrier: u64,
 }
 
-/// A barrier that is not reached in the life of a connection.
+/// A barrier that is never reached.
 const NEVER: u64 = u64::MAX;
 
-/// What is lost with a connection.
+/// The requests that were pending when a connection was lost.
 pub(crate) struct Lost {
-    /// Handed to the socket: may have been applied.
+    /// Requests written to the socket in full, which may have been applied.
     pub(crate) sent: Vec<Flight>,
-    /// Not, or not wholly, handed to the socket, or not taken by the server: not applied.
+    /// Requests that were not applied: not fully written, or still pending at `BYE`.
     pub(crate) unsent: Vec<Flight>,
 }
 
 impl Lost {
-    /// For each command that was sent whether it may be sent again: a read may, unless a later
-    /// write of its client was sent too. That may have been applied, and the read must not see it.
+    /// Returns whether each sent request may be retried. Only reads may, and only if their client
+    /// sent no later write: that write may have been applied, and the read must not observe it.
     pub(crate) fn repeatable_reads(&self) -> Vec<bool> {
         let mut writers = BTreeSet::new();
         let mut repeatable: Vec<bool> = self
@@ -83,25 +81,24 @@ impl Lost {
     }
 }
 
-/// The queue.
+/// The pending requests and blocked ranges of one connection.
 pub(crate) struct Queue {
     output: Output,
     flights: VecDeque<Flight>,
     blocks: Vec<Block>,
-    /// Bytes queued and bytes written since the connection began.
+    /// Bytes queued and bytes written since the connection opened.
     queued_bytes: u64,
     written_bytes: u64,
-    /// Commands queued and answers taken since the connection began.
+    /// Requests queued and replies received since the connection opened.
     queued: u64,
     answered: u64,
-    /// When bytes last came, or the first of the waiting commands was queued or was being written.
+    /// When input last arrived, or the oldest pending request was queued or last written to.
     progress: Instant,
-    /// The server has said its last word: it took nothing of what is not answered.
+    /// Whether the shard has sent `BYE`, which means it executed none of the pending requests.
     over: bool,
 }
 
 impl Queue {
-    /// An empty queue.
     pub(crate) fn new(now: Instant) -> Self {
         Self {
             output: Output::default(),
@@ -122,12 +119,12 @@ impl Queue {
         !self.blocks.is_empty() && self.blocks.iter().any(|block| block.range.contains(point))
     }
 
-    /// Whether some point of the range is in a refused range.
+    /// Whether the range overlaps a refused range.
     pub(crate) fn blocks_range(&self, range: &RingRange) -> bool {
         self.blocks.iter().any(|block| block.range.intersection(range).is_some())
     }
 
-    /// Whether nothing is sent or about to be.
+    /// Whether no request is pending.
     pub(crate) fn is_empty(&self) -> bool {
         self.flights.is_empty()
     }
@@ -154,8 +151,8 @@ impl Queue {
         &self.output
     }
 
-    /// So many bytes were handed to the socket. The answer to the first command is waited for from
-    /// its last byte on; bytes of later commands do not prolong that.
+    /// Records that `n` bytes were written. The reply timeout starts at the last byte of the oldest
+    /// request, and writing later requests does not extend it.
     pub(crate) fn wrote(&mut self, n: usize, now: Instant) {
         if self.flights.front().is_some_and(|first| first.end > self.written_bytes) {
             self.progress = now;
@@ -168,19 +165,19 @@ impl Queue {
         self.written_bytes += n as u64;
     }
 
-    /// How long the answer to this command took, which came with the latest bytes.
+    /// The latency of a request whose reply arrived in the latest read.
     pub(crate) fn took(&self, flight: &Flight) -> Duration {
         self.progress.saturating_duration_since(flight.queued)
     }
 
-    /// An answer came: whose it is, and its number.
+    /// Removes the oldest request when its reply arrives. Also returns the reply's number.
     pub(crate) fn pop(&mut self) -> Option<(Flight, u64)> {
         let flight = self.flights.pop_front()?;
         self.answered += 1;
         Some((flight, self.answered - 1))
     }
 
-    /// The answer of this number refused a range.
+    /// Blocks `range`, which the reply with this number refused.
     pub(crate) fn refused(&mut self, range: RingRange, number: u64) {
         let known = self.blocks.iter().any(|block| {
             number < block.barrier
@@ -192,27 +189,27 @@ impl Queue {
         }
     }
 
-    /// The server is about to end: nothing more is sent, what was sent is answered.
+    /// Blocks all new requests because the shard is shutting down. Pending ones still get replies.
     pub(crate) fn leave(&mut self) {
         self.blocks.push(Block { range: RingRange::FULL, barrier: NEVER });
     }
 
-    /// Whether the server is about to end.
+    /// Whether the shard has announced that it is shutting down.
     pub(crate) fn is_leaving(&self) -> bool {
         self.blocks.iter().any(|block| block.barrier == NEVER)
     }
 
-    /// The server has answered what it took, and takes nothing more.
+    /// Records that the shard has replied to everything it executed and accepts nothing more.
     pub(crate) fn end(&mut self) {
         self.over = true;
     }
 
-    /// Whether nothing more comes or goes over this connection.
+    /// Whether the shard has sent `BYE`.
     pub(crate) fn is_over(&self) -> bool {
         self.over
     }
 
-    /// Unblocks the ranges whose barrier is reached and tells the server to resume them.
+    /// Unblocks the ranges whose barrier has been reached, and tells the shard to resume them.
     pub(crate) fn resume(&mut self, now: Instant) {
         if self.blocks.is_empty() {
             return;
@@ -231,17 +228,17 @@ impl Queue {
         }
     }
 
-    /// There is a connection now, or bytes came: the wait for an answer begins anew.
+    /// Restarts the reply timeout, after connecting or receiving input.
     pub(crate) fn made_progress(&mut self, now: Instant) {
         self.progress = now;
     }
 
-    /// Since when nothing came although an answer is waited for.
+    /// The start of the reply timeout, or `None` if no request is pending.
     pub(crate) fn silent_since(&self) -> Option<Instant> {
         (!self.flights.is_empty()).then_some(self.progress)
     }
 
-    /// Takes the commands that were queued before `limit`, while there is no connection.
+    /// Removes the requests queued up to `limit`. Must only be called while disconnected.
     pub(crate) fn expire(&mut self, limit: Instant) -> Vec<Flight> {
         let mut expired = Vec::new();
         while self.flights.front().is_some_and(|flight| flight.queued <= limit) {
@@ -254,7 +251,7 @@ impl Queue {
         expired
     }
 
-    /// The connection is gone: takes everything, and is as new.
+    /// Removes all pending requests after the connection was lost, and resets the queue.
     pub(crate) fn take_lost(&mut self, now: Instant) -> Lost {
         let old = std::mem::replace(self, Self::new(now));
         let may_be_applied = |flight: &Flight| !old.over && flight.end <= old.written_bytes;

@@ -20,7 +20,7 @@ fn finish(walk: Walk) -> Value {
     walk.finish()
 }
 
-/// The words of a piece's command, as points, count and the rest.
+/// Parses a chunk's command into its range, its count and the remaining arguments.
 fn words(frame: &Bytes) -> (RingRange, usize, Vec<String>) {
     let Ok(Value::Array(Some(words))) = Value::parse(frame) else { panic!("{frame:?}") };
     let text = |word: &Value| String::from_utf8_lossy(word.as_bytes().expect("text")).into_owned();
@@ -30,7 +30,7 @@ fn words(frame: &Bytes) -> (RingRange, usize, Vec<String>) {
     (range.expect("a range"), words[3].parse().expect("a count"), words[4..].to_vec())
 }
 
-/// A ring of keys, cut into segments, that answers pieces.
+/// A model of a ring of keys, split into ranges, that executes chunks.
 #[derive(Debug)]
 struct Ring {
     keys: BTreeSet<u128>,
@@ -43,7 +43,7 @@ impl Ring {
         Point(ends.min().unwrap_or(u128::MAX))
     }
 
-    /// As a node: so many keys, and all with the upper half of the last one.
+    /// Like a shard, returns a limited batch but never splits keys that share their upper 64 bits.
     fn run(&self, frame: &Bytes, count_only: bool, most: usize) -> Bytes {
         let (range, limit, _) = words(frame);
         let mut found = Vec::new();
@@ -65,7 +65,7 @@ impl Ring {
         reply(next, found)
     }
 
-    /// Runs a walk; of the pieces under way the one that `choose` says is answered or refused next.
+    /// Runs a walk. `choose` picks which chunk in flight completes or is refused next.
     fn drive(&self, walk: &mut Walk, count_only: bool, choose: &mut impl FnMut() -> usize) {
         let mut under_way: Vec<(u32, Bytes)> = Vec::new();
         let mut refusals = 100;
@@ -95,7 +95,7 @@ fn keys_of(value: &Value) -> Vec<u128> {
 }
 
 fn rings() -> impl Strategy<Value = Ring> {
-    // Few cursors and few upper halves, so that both fall into the middle of things.
+    // Use few distinct cursors and upper halves, so that many keys share them.
     let parts = (0..20_u128, 0..3_u128, 0..4_u128);
     let point = parts.prop_map(|(cursor, half, low)| (cursor << 88) | (half << 64) | low);
     let keys = prop::collection::btree_set(point.clone(), 0..80);
@@ -107,7 +107,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn every_key_is_met_exactly_once(
+    fn every_key_is_visited_exactly_once(
         ring in rings(), choices in prop::collection::vec(any::<u8>(), 1..50),
     ) {
         let mut choices = choices.iter().cycle().enumerate();
@@ -139,14 +139,14 @@ proptest! {
             if cursor == "0" {
                 break;
             }
-            prop_assert!(parse_cursor(cursor.as_bytes()) > before, "it goes forward");
+            prop_assert!(parse_cursor(cursor.as_bytes()) > before, "the cursor advances");
         }
         prop_assert_eq!(cursor, "0");
         prop_assert_eq!(found, ring.keys);
     }
 
     #[test]
-    fn a_random_key_is_found_where_there_is_one(ring in rings(), from in any::<u128>()) {
+    fn randomkey_finds_a_key_if_any_exists(ring in rings(), from in any::<u128>()) {
         let mut walk = Walk::random_key(Point(from >> 34));
         let mut n = 0;
         ring.drive(&mut walk, false, &mut || { n += 1; n });
@@ -156,32 +156,32 @@ proptest! {
 }
 
 #[test]
-fn filters_go_with_each_piece() {
+fn filters_are_sent_with_each_chunk() {
     let command = Command::new(&["SCAN", "0", "match", "a*", "COUNT", "7", "TYPE", "string"]);
     let mut walk = Walk::scan(&command).expect("a scan");
-    let (number, frame) = walk.take_piece(Point(9)).expect("a piece");
+    let (number, frame) = walk.take_piece(Point(9)).expect("a chunk");
     let (range, count, rest) = words(&frame);
     assert_eq!((range.start(), range.last(), count), (Point(0), Point(9), 7));
     assert_eq!(rest, ["match", "a*", "TYPE", "string"]);
-    assert_eq!(walk.next_start(), None, "a scan goes piece by piece");
+    assert_eq!(walk.next_start(), None, "a scan sends one chunk at a time");
     walk.answer(number, &reply(None, Value::Array(Some(vec![Value::Bulk(Some("ab".into()))]))));
     assert_eq!(walk.next_start(), Some(Point(10)));
-    let (_, frame) = walk.take_piece(Point(19)).expect("a piece");
+    let (_, frame) = walk.take_piece(Point(19)).expect("a chunk");
     assert_eq!(words(&frame).1, 6, "what is left of the count");
 }
 
 #[test]
-fn an_error_or_an_odd_answer_ends_a_walk() {
+fn an_error_or_an_unexpected_reply_ends_a_walk() {
     for (answer, expected) in [
         ("-ERR broken\r\n", "ERR broken"),
-        ("+OK\r\n", "ERR a server gave an answer that is not understood"),
-        ("*2\r\n$1\r\nx\r\n:1\r\n", "ERR a server gave an answer that is not understood"),
+        ("+OK\r\n", "ERR a shard sent an unexpected reply"),
+        ("*2\r\n$1\r\nx\r\n:1\r\n", "ERR a shard sent an unexpected reply"),
     ] {
         let mut walk = Walk::count();
-        let (first, _) = walk.take_piece(Point(9)).expect("a piece");
-        let (second, _) = walk.take_piece(Point(19)).expect("a piece");
+        let (first, _) = walk.take_piece(Point(9)).expect("a chunk");
+        let (second, _) = walk.take_piece(Point(19)).expect("a chunk");
         walk.answer(first, &Bytes::from_static(answer.as_bytes()));
-        assert!(!walk.is_done(), "a piece is under way");
+        assert!(!walk.is_done(), "a chunk is in flight");
         assert_eq!(walk.next_start(), None);
         walk.answer(second, &reply(None, Value::Integer(1)));
         assert_eq!(finish(walk), Value::Error(Bytes::from_static(expected.as_bytes())));
@@ -189,18 +189,18 @@ fn an_error_or_an_odd_answer_ends_a_walk() {
 }
 
 #[test]
-fn refused_pieces_do_not_end_a_scan() {
+fn refused_chunks_do_not_end_a_scan() {
     let command = Command::new(&["SCAN", "0", "COUNT", "5"]);
     let mut walk = Walk::scan(&command).expect("a scan");
     let middle = Point(1 << 127);
-    let (number, _) = walk.take_piece(middle).expect("a piece");
+    let (number, _) = walk.take_piece(middle).expect("a chunk");
     walk.answer(number, &reply(None, Value::Array(Some(Vec::new()))));
     for _ in 0..10 * MAX_SCAN_PIECES {
-        assert_eq!(walk.next_start(), middle.next(), "it goes on where it was refused");
-        let (number, _) = walk.take_piece(Point::MAX).expect("a piece");
+        assert_eq!(walk.next_start(), middle.next(), "the refused chunk is retried");
+        let (number, _) = walk.take_piece(Point::MAX).expect("a chunk");
         walk.give_back(number);
     }
-    let (number, _) = walk.take_piece(Point::MAX).expect("a piece");
+    let (number, _) = walk.take_piece(Point::MAX).expect("a chunk");
     walk.answer(number, &reply(None, Value::Array(Some(Vec::new()))));
     assert!(walk.is_done());
 }

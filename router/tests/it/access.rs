@@ -6,7 +6,7 @@ use crate::world::{World, until};
 const NOAUTH: &str = "-NOAUTH Authentication required.";
 const WRONG: &str = "-WRONGPASS invalid username-password pair or user is disabled.";
 
-/// A router that asks for the password `secret`.
+/// Starts a router that requires the password `secret`.
 fn guarded() -> (World, TempDir) {
     let dir = TempDir::new().expect("a directory");
     let path = dir.path().join("password");
@@ -17,7 +17,7 @@ fn guarded() -> (World, TempDir) {
 }
 
 #[test]
-fn a_client_gives_the_password_first() {
+fn clients_must_authenticate_first() {
     let (world, _dir) = guarded();
     let mut client = world.client();
     for (command, answer) in [
@@ -48,7 +48,7 @@ fn a_client_gives_the_password_first() {
 }
 
 #[test]
-fn a_changed_password_counts_from_the_next_login_on() {
+fn a_changed_password_applies_to_new_logins() {
     let (world, dir) = guarded();
     let mut client = world.client();
     assert_eq!(client.ask("AUTH secret"), "OK");
@@ -67,7 +67,7 @@ fn a_changed_password_counts_from_the_next_login_on() {
 }
 
 #[test]
-fn http_takes_the_password_as_bearer_or_basic() {
+fn http_accepts_bearer_and_basic_authentication() {
     let (world, _dir) = guarded();
     for (method, path) in [
         ("GET", "/kv/a"),
@@ -97,7 +97,7 @@ fn http_takes_the_password_as_bearer_or_basic() {
 }
 
 #[test]
-fn servers_are_shown_the_token() {
+fn the_router_presents_its_token_to_shards() {
     let token = Some(Secret::new(b"t0ken").expect("a token"));
     let world = World::start_with(1, |config| config.access = Access { token, password: None });
     assert_eq!(world.client().ask("SET a 1"), "OK");

@@ -1,4 +1,4 @@
-//! A scripted API server: it lists and watches one KvCluster and the endpoints of its servers.
+//! A fake API server that lists and watches one KvCluster and the endpoints of its storage pods.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 use crate::world::serve;
 
-/// What the test does to it, and sees of it.
+/// A handle for controlling and inspecting the fake API server.
 #[derive(Clone, Default)]
 pub(crate) struct ApiServer {
     script: Arc<Mutex<Script>>,
@@ -26,18 +26,18 @@ pub(crate) struct ApiServer {
 
 #[derive(Default)]
 pub(crate) struct Script {
-    /// The plural and the object of every change; its place is its version. There is one object of
-    /// each kind.
+    /// Every change as (resource plural, object). A change's position is its resource version.
+    /// There is one object of each kind.
     events: Vec<(String, Value)>,
-    /// Lists and watches so far.
+    /// The list and watch requests received so far.
     pub(crate) requests: Vec<String>,
-    /// All watches end, and every request is refused.
+    /// While set, all watches end and every request fails.
     is_away: bool,
     pub(crate) refusals: usize,
 }
 
 impl ApiServer {
-    /// Serves on this runtime; answers where.
+    /// Starts serving on the given runtime, and returns the address.
     pub(crate) fn start(&self, outside: &Handle) -> SocketAddr {
         let routes = axum::Router::new()
             .route("/apis/{group}/{version}/namespaces/apps/{plural}", get(answer))
@@ -64,8 +64,8 @@ impl ApiServer {
         self.changes.send_replace(());
     }
 
-    /// The next line of a watch behind so many events, and how many there are then; `None` at its
-    /// end.
+    /// Waits for the next watch event after the given resource version. Returns its line and
+    /// version, or `None` if the watch ends.
     async fn next(&self, plural: &str, behind: usize) -> Option<(Bytes, usize)> {
         let mut changes = self.changes.subscribe();
         loop {

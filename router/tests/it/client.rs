@@ -1,4 +1,4 @@
-//! A blocking RESP client that says what it sends and reads what comes.
+//! A minimal blocking RESP client.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::BytesMut;
 use resp::{Command, Limits, ReplyDecoder, Value};
 
-/// No test waits longer for one answer.
+/// Timeout for one reply.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct Client {
@@ -18,13 +18,13 @@ pub(crate) struct Client {
 
 impl Client {
     pub(crate) fn connect(address: SocketAddr) -> Self {
-        let stream = TcpStream::connect(address).expect("the router takes connections");
+        let stream = TcpStream::connect(address).expect("the router accepts connections");
         stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         stream.set_nodelay(true).expect("no delay");
         Self { stream, decoder: ReplyDecoder::new(Limits::default()), input: BytesMut::new() }
     }
 
-    /// All commands in one write. Words are separated by one space.
+    /// Sends all commands in one write. Arguments are separated by single spaces.
     pub(crate) fn send_all<C: AsRef<str>>(&mut self, commands: impl IntoIterator<Item = C>) {
         let frame =
             |command: C| Command::new(&command.as_ref().split(' ').collect::<Vec<_>>()).into_raw();
@@ -35,33 +35,33 @@ impl Client {
         assert!(self.try_send_raw(bytes), "the router reads");
     }
 
-    /// False where the router has ended the connection.
+    /// Returns false if the router has closed the connection.
     pub(crate) fn try_send_raw(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).is_ok()
     }
 
-    /// The same connection, to send on; its answers come to the first one.
+    /// Clones the socket for writing. Replies are still read through `self`.
     pub(crate) fn sender(&self) -> TcpStream {
         self.stream.try_clone().expect("another descriptor")
     }
 
-    /// The end of what is sent; answers can still come.
+    /// Shuts down the write half. Replies can still arrive.
     pub(crate) fn end(&mut self) {
         self.stream.shutdown(std::net::Shutdown::Write).expect("the connection is open");
     }
 
     pub(crate) fn value(&mut self) -> Value {
-        self.try_value().expect("an answer")
+        self.try_value().expect("a reply")
     }
 
-    /// `None` at the end of the connection.
+    /// Reads one reply. Returns `None` at EOF.
     pub(crate) fn try_value(&mut self) -> Option<Value> {
         loop {
             if let Some(reply) = self.decoder.decode(&mut self.input).expect("well-formed") {
                 return Some(Value::parse(&reply).expect("well-formed"));
             }
             let mut chunk = [0; 16 * 1024];
-            match self.stream.read(&mut chunk).expect("an answer in time") {
+            match self.stream.read(&mut chunk).expect("a reply in time") {
                 0 => return None,
                 n => self.input.extend_from_slice(&chunk[..n]),
             }
@@ -72,7 +72,7 @@ impl Client {
         show(&self.value())
     }
 
-    /// The next replies are these.
+    /// Asserts that the next replies are `replies`.
     #[track_caller]
     pub(crate) fn expect<R: AsRef<str>>(&mut self, replies: impl IntoIterator<Item = R>) {
         replies.into_iter().for_each(|reply| assert_eq!(self.reply(), reply.as_ref()));
@@ -84,7 +84,7 @@ impl Client {
     }
 }
 
-/// A short text for an answer: strings as they are, `nil`, lists in brackets.
+/// Formats a reply compactly: strings verbatim, `nil` for null, and arrays in brackets.
 pub(crate) fn show(value: &Value) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match value {

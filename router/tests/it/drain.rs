@@ -5,16 +5,16 @@ use std::thread;
 use crate::client::Client;
 use crate::world::{World, hand_over, key_in, part, until};
 
-/// What waits for the router when it is told to stop, so that not all of it has been read.
+/// Commands pending at shutdown; enough that the router has not read all of them yet.
 const WAITING: usize = 2_000;
 
-/// Tells the router to stop; the result ends what uses its world.
+/// Stops the router on another thread, which the caller should join.
 fn stop(world: World) -> thread::JoinHandle<()> {
-    thread::spawn(move || world.router.stop().expect("the router stopped in order"))
+    thread::spawn(move || world.router.stop().expect("the router stopped cleanly"))
 }
 
 #[test]
-fn a_router_that_leaves_says_so_and_goes_on() {
+fn an_unready_router_keeps_serving() {
     let world = World::start(1);
     let mut before = world.client();
     world.router.leave();
@@ -29,7 +29,7 @@ fn a_router_that_leaves_says_so_and_goes_on() {
 }
 
 #[test]
-fn a_connection_is_closed_when_nothing_of_it_is_unanswered() {
+fn a_connection_is_closed_once_it_is_idle() {
     let world = World::start_with(1, |config| config.pipeline_commands_max = 10);
     let (mut client, mut idle) = (world.client(), world.client());
     let (node, address) = (world.nodes[0].clone(), world.router.resp_address);
@@ -38,7 +38,7 @@ fn a_connection_is_closed_when_nothing_of_it_is_unanswered() {
     world.until_metrics("commands_total 10");
     let stopping = stop(world);
     assert_eq!(idle.try_value(), None);
-    until("no more clients are taken", || std::net::TcpStream::connect(address).is_err());
+    until("the listener is closed", || std::net::TcpStream::connect(address).is_err());
     node.hold(false);
     client.expect(["OK"; WAITING]);
     assert_eq!(client.try_value(), None);
@@ -46,7 +46,7 @@ fn a_connection_is_closed_when_nothing_of_it_is_unanswered() {
 }
 
 #[test]
-fn commands_before_the_end_of_input_are_answered_and_half_a_command_is_waited_for() {
+fn eof_and_shutdown_let_received_and_partial_commands_finish() {
     let world = World::start(2);
     let mut ended = world.client();
     ended.send_all(["SET a 1", "SET b 2", "MGET a b"]);
@@ -66,7 +66,7 @@ fn commands_before_the_end_of_input_are_answered_and_half_a_command_is_waited_fo
 }
 
 #[test]
-fn a_router_that_stops_answers_what_could_not_be_sent() {
+fn a_stopping_router_fails_commands_that_it_cannot_send() {
     let world = World::start(1);
     let mut client = world.client();
     assert_eq!(client.ask("SET a 1"), "OK");
@@ -83,7 +83,7 @@ fn a_router_that_stops_answers_what_could_not_be_sent() {
 }
 
 #[test]
-fn a_router_that_stops_still_follows_a_range_to_its_next_server() {
+fn a_stopping_router_still_follows_a_handoff() {
     let world = World::start(2);
     let (range, mut client) = (part(0, 2), world.client());
     let (nodes, http) = (world.nodes.clone(), world.router.http_address);
@@ -91,14 +91,14 @@ fn a_router_that_stops_still_follows_a_range_to_its_next_server() {
     client.send_all([format!("SET {} 1", key_in(range))]);
     world.until_metrics("commands_total 1");
     let stopping = stop(world);
-    until("HTTP has ended", || std::net::TcpStream::connect(http).is_err());
+    until("the HTTP server has stopped", || std::net::TcpStream::connect(http).is_err());
     hand_over(&nodes[0], &nodes[1], range, 2);
     client.expect(["OK"]);
     stopping.join().expect("no panic");
 }
 
 #[test]
-fn a_server_that_leaves_is_left_without_a_command_in_doubt() {
+fn a_graceful_shard_restart_leaves_no_outcome_unknown() {
     let world = World::start(1);
     let stop = Arc::new(AtomicBool::new(false));
     let write = |writer: usize, mut client: Client, stop: Arc<AtomicBool>| {
@@ -116,14 +116,14 @@ fn a_server_that_leaves_is_left_without_a_command_in_doubt() {
     let mut old = world.nodes[0].clone();
     for _ in 0..3 {
         let before = old.executed().len();
-        until("commands are under way", || old.executed().len() > before + 100);
+        until("commands are flowing", || old.executed().len() > before + 100);
         old.change(|state| state.leaves = true);
-        until("the router has left", || old.state().connections == 0);
+        until("the router has disconnected", || old.state().connections == 0);
         old = old.start_again_at(crate::world::anywhere());
         world.announce(std::slice::from_ref(&old));
     }
     stop.store(true, Ordering::Relaxed);
     for writer in writers {
-        writer.join().expect("every command was answered");
+        writer.join().expect("every command succeeded");
     }
 }

@@ -1,5 +1,4 @@
-//! A scripted server: it speaks what servers speak to routers, keeps its keys in memory, and does
-//! as the test says.
+//! A scriptable fake shard that speaks the router protocol and keeps its keys in memory.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -29,7 +28,7 @@ use run::run;
 pub(crate) type Records = BTreeMap<(Point, Bytes), Bytes>;
 type Hook = Box<dyn FnOnce() + Send>;
 
-/// What the test does to a server, and sees of it.
+/// A handle for controlling and inspecting a fake shard.
 #[derive(Clone)]
 pub(crate) struct Node {
     pub(crate) name: String,
@@ -37,18 +36,18 @@ pub(crate) struct Node {
     pub(crate) address: SocketAddr,
     outside: Handle,
     state: Arc<Mutex<State>>,
-    /// The number of the view.
+    /// The current view number.
     changes: watch::Sender<u64>,
 }
 
-/// How a connection is cut at a command.
+/// How the connection is cut when a given command arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// The command is executed and not answered.
+    /// The command is executed but gets no reply.
     Executed,
-    /// It is not executed.
+    /// The command is not executed.
     Unexecuted,
-    /// It is not executed, and the router is told that nothing more was taken.
+    /// The command is not executed, and the shard sends `BYE`.
     Bye,
 }
 
@@ -56,38 +55,38 @@ pub(crate) enum Cut {
 pub(crate) struct State {
     pub(crate) records: Records,
     pub(crate) ranges: RangeMap<Claim>,
-    /// What routers have to show.
+    /// The token that routers must present.
     pub(crate) token: Option<&'static str>,
-    /// Everything is refused so.
+    /// If set, every command is refused as loading, with this reason.
     pub(crate) loading: Option<&'static str>,
-    /// Commands are taken in but neither executed nor answered.
+    /// While set, commands are read but not executed.
     pub(crate) holds: bool,
-    /// Greetings are answered all the same.
+    /// Whether handshakes succeed even while commands are held.
     pub(crate) greets: bool,
-    /// It says that it answers writes after their fsync, and holds nothing else.
+    /// Whether the shard announces that it replies after fsync. It then holds only writes.
     pub(crate) is_late: bool,
-    /// Routers are told to send nothing more, and no more connections are taken.
+    /// While set, the shard sends `LEAVING` to routers and accepts no connections.
     pub(crate) leaves: bool,
-    /// It does not know the word OLD of RINGKV.PUT.
+    /// Simulates an older release that lacks the OLD option of RINGKV.PUT.
     pub(crate) is_former: bool,
-    /// For the next command whose text begins so.
+    /// Cuts and hooks, each triggered by the next command that starts with its prefix.
     pub(crate) cuts: VecDeque<(String, Cut)>,
     pub(crate) hooks: VecDeque<(String, Hook)>,
-    /// Commands executed, as text, without those of the protocol.
+    /// The executed commands as text, excluding router protocol commands.
     pub(crate) executed: Vec<String>,
-    /// Connections so far, those of them that routers greeted on, and those that are open. A router
-    /// has one for the watch and one for each data thread.
+    /// Counts of accepted connections, completed handshakes and open connections. A router opens
+    /// one connection for its watch and one per data thread.
     pub(crate) accepted: usize,
     pub(crate) greetings: usize,
     pub(crate) connections: usize,
-    /// Commands that were held or refused, and ranges that were resumed.
+    /// Counts of held commands, refused commands and resumed ranges.
     pub(crate) held: usize,
     pub(crate) refusals: usize,
     pub(crate) resumes: usize,
 }
 
 impl Node {
-    /// Serves on this runtime.
+    /// Starts serving on the given runtime.
     pub(crate) fn start(
         outside: &Handle,
         address: SocketAddr,
@@ -114,7 +113,7 @@ impl Node {
         node
     }
 
-    /// Another process on the same volume, at this address.
+    /// Starts a new instance with the same incarnation and data at `address`.
     pub(crate) fn start_again_at(&self, address: SocketAddr) -> Self {
         let records = self.records(RingRange::FULL);
         let State { ranges, is_late, .. } = &*self.state();
@@ -127,13 +126,13 @@ impl Node {
         self.state.lock().expect("no test panicked with the lock")
     }
 
-    /// Changes something that connections wait for.
+    /// Modifies the state and wakes the connections that are waiting for a change.
     pub(crate) fn change(&self, change: impl FnOnce(&mut State)) {
         change(&mut self.state());
         self.changes.send_modify(|view| *view += 1);
     }
 
-    /// Holds, or releases, its part of the range.
+    /// Freezes or unfreezes the owned part of `range`.
     pub(crate) fn freeze(&self, range: RingRange, frozen: bool) {
         self.change(|state| {
             for (range, claim) in state.ranges.restrict(&range.into()).iter() {
@@ -142,7 +141,7 @@ impl Node {
         });
     }
 
-    /// Serves the range from this epoch on, with these records.
+    /// Takes ownership of `range` and its records at `epoch`.
     pub(crate) fn own(&self, range: RingRange, epoch: u64, records: Records) {
         self.change(|state| {
             state.records.extend(records);
@@ -150,7 +149,7 @@ impl Node {
         });
     }
 
-    /// Serves the range no longer.
+    /// Gives up `range` and deletes its records.
     pub(crate) fn give(&self, range: RingRange) {
         self.change(|state| {
             state.ranges.remove(&range.into());
@@ -158,24 +157,24 @@ impl Node {
         });
     }
 
-    /// A copy of the records in the range.
+    /// Returns a copy of the records in `range`.
     pub(crate) fn records(&self, range: RingRange) -> Records {
         let mut records = self.state().records.clone();
         records.retain(|(point, _), _| range.contains(*point));
         records
     }
 
-    /// Cuts the connection instead of answering the next command that begins so.
+    /// Cuts the connection at the next command that starts with this prefix.
     pub(crate) fn cut_at(&self, beginning: &str, cut: Cut) {
         self.state().cuts.push_back((beginning.to_owned(), cut));
     }
 
-    /// Runs something before the next command that begins so.
+    /// Runs `hook` before the next command that starts with this prefix.
     pub(crate) fn hook(&self, beginning: &str, hook: impl FnOnce() + Send + 'static) {
         self.state().hooks.push_back((beginning.to_owned(), Box::new(hook)));
     }
 
-    /// Takes commands without answering them, from now on or no longer.
+    /// Starts or stops holding commands.
     pub(crate) fn hold(&self, holds: bool) {
         self.change(|state| state.holds = holds);
     }
@@ -192,7 +191,7 @@ impl Node {
         self.state().connections += 1;
         let marks = RangeSet::default();
         let mut connection = Connection { node: &self, marks, is_router: false, is_told: false };
-        // An error is the end of the connection, whoever ended it.
+        // Any error just means that one side closed the connection.
         let _ = connection.run(&mut stream).await;
         self.state().connections -= 1;
     }
@@ -200,10 +199,10 @@ impl Node {
 
 struct Connection<'a> {
     node: &'a Node,
-    /// What is refused on this connection until it is resumed.
+    /// The ranges refused on this connection until the router resumes them.
     marks: RangeSet,
     is_router: bool,
-    /// Whether the router knows that the server leaves.
+    /// Whether `LEAVING` has been sent.
     is_told: bool,
 }
 
@@ -241,7 +240,7 @@ impl Connection<'_> {
         }
     }
 
-    /// The reply, or the last words before the connection is cut.
+    /// Returns the reply, or `Err` with the final bytes to send before cutting the connection.
     async fn answer(&mut self, command: &Command) -> Result<Reply, Vec<u8>> {
         let spec = lookup(command.name()).expect("a known command");
         let mut changes = self.node.changes.subscribe();
@@ -296,7 +295,7 @@ impl Connection<'_> {
     ) -> Result<Reply, Vec<u8>> {
         let mut state = self.node.state();
         if spec.id == Id::RingkvHello {
-            let hello = Hello::parse(command).expect("a greeting");
+            let hello = Hello::parse(command).expect("a handshake");
             self.is_router = hello.incarnation == self.node.incarnation.to_string().as_bytes()
                 && state.token.is_none_or(|token| hello.token == Some(token.as_bytes()));
             if !self.is_router {
@@ -311,7 +310,7 @@ impl Connection<'_> {
             state.resumes += 1;
             return Ok(Reply::Ok);
         }
-        assert!(self.is_router, "a command before the greeting: {text}");
+        assert!(self.is_router, "a command before the handshake: {text}");
         if let Some(refusal) = refuse(&state, &self.marks, spec, command) {
             state.refusals += 1;
             self.marks = self.marks.union(&refusal.range().into());
@@ -329,7 +328,7 @@ impl Connection<'_> {
     }
 }
 
-/// What is meant for this command, if it is the next one in the script.
+/// Pops the first entry of `script` if its prefix matches the command.
 fn take_next<T>(script: &mut VecDeque<(String, T)>, text: &str) -> Option<T> {
     let is_next = script.front().is_some_and(|(beginning, _)| text.starts_with(beginning));
     if is_next { script.pop_front().map(|(_, next)| next) } else { None }

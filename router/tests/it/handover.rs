@@ -6,10 +6,10 @@ use ring::{Point, RingRange};
 use crate::fake::Records;
 use crate::world::{World, hand_over, key_in, keys_in, part, until};
 
-/// Rounds of moving and their pipelines.
+/// Number of pipelines that each client sends while the range moves.
 const ROUNDS: u64 = 30;
 
-/// Both halves of what the first server of so many owns.
+/// Splits the first shard's initial range into halves.
 fn halves(servers: usize) -> [RingRange; 2] {
     let Point(last) = part(0, servers).last();
     [(0, last / 2), (last / 2 + 1, last)]
@@ -17,7 +17,7 @@ fn halves(servers: usize) -> [RingRange; 2] {
 }
 
 #[test]
-fn order_is_kept_and_nothing_is_applied_twice_while_a_range_moves_to_and_fro() {
+fn commands_apply_once_and_in_order_while_a_range_moves_back_and_forth() {
     let world = World::start(2);
     let range = part(0, 2);
     let keys: Vec<String> = keys_in(range).take(4).chain(keys_in(part(1, 2)).take(4)).collect();
@@ -45,22 +45,22 @@ fn order_is_kept_and_nothing_is_applied_twice_while_a_range_moves_to_and_fro() {
             epoch += 1;
             let (from, to) = if epoch % 2 == 0 { (0, 1) } else { (1, 0) };
             if epoch % 5 == 0 {
-                // A handoff that is given up.
+                // Simulate an aborted handoff.
                 world.nodes[from].freeze(range, true);
                 world.nodes[from].freeze(range, false);
                 epoch += 1;
                 continue;
             }
             world.hand_over(from, to, range, epoch);
-            // A handoff takes time: a range that moved on before anything reached it would leave
-            // the router no server to send to.
+            // Real handoffs take time. If the range moved again before any command reached it, the
+            // router would never catch up.
             let records = world.nodes[to].records(range);
             let is_reached = || world.nodes[to].records(range) != records || !are_busy();
             until("a command reaches the new owner", is_reached);
         }
     });
     let refused: usize = world.nodes.iter().map(|node| node.state().refusals).sum();
-    assert!(refused > 0, "no command met a moving range");
+    assert!(refused > 0, "no command hit a moving range");
     let mut client = world.client();
     for number in 0..3 {
         for (at, key) in keys.iter().enumerate() {
@@ -75,7 +75,7 @@ fn order_is_kept_and_nothing_is_applied_twice_while_a_range_moves_to_and_fro() {
 }
 
 #[test]
-fn a_held_command_waits_and_then_goes_to_the_new_server() {
+fn a_command_on_a_frozen_range_waits_and_goes_to_the_new_owner() {
     let world = World::start(2);
     let range = part(0, 2);
     let (key, other) = (key_in(range), key_in(part(1, 2)));
@@ -83,7 +83,7 @@ fn a_held_command_waits_and_then_goes_to_the_new_server() {
     assert_eq!(client.ask(&format!("SET {key} 1")), "OK");
     world.nodes[0].freeze(range, true);
     client.send_all([format!("SET {key} 2"), format!("GET {key}")]);
-    // The other ranges go on for the other clients.
+    // Other clients can still use other ranges.
     assert_eq!(world.client().ask(&format!("SET {other} 1")), "OK");
     world.hand_over(0, 1, range, 2);
     client.expect(["OK", "2"]);
@@ -94,12 +94,12 @@ fn a_held_command_waits_and_then_goes_to_the_new_server() {
 }
 
 #[test]
-fn a_held_command_gets_an_error_after_a_bounded_wait() {
+fn a_command_on_a_frozen_range_times_out() {
     let world = World::start_with(1, |config| config.refusal_wait = Duration::from_millis(100));
     let mut client = world.client();
     world.nodes[0].freeze(RingRange::FULL, true);
     let answer = client.ask("SET a 1");
-    assert!(answer.starts_with("-TRYAGAIN the key's range is changing its server"), "{answer}");
+    assert!(answer.starts_with("-TRYAGAIN the key's range is being handed off"), "{answer}");
     assert!(answer.ends_with("the command was not applied; try again"), "{answer}");
     world.nodes[0].freeze(RingRange::FULL, false);
     assert_eq!(client.ask("SET a 2"), "OK");
@@ -107,18 +107,18 @@ fn a_held_command_gets_an_error_after_a_bounded_wait() {
 }
 
 #[test]
-fn a_server_that_does_not_serve_yet_is_waited_for() {
+fn commands_wait_for_a_loading_shard() {
     let world = World::start(1);
     world.nodes[0].state().loading = Some("recovering");
     let mut client = world.client();
     client.send_all(["SET a 1", "APPEND a 2", "GET a"]);
-    until("it was asked again", || world.nodes[0].state().resumes > 2);
+    until("the commands are retried", || world.nodes[0].state().resumes > 2);
     world.nodes[0].state().loading = None;
     client.expect(["OK", "2", "12"]);
 }
 
 #[test]
-fn a_command_over_several_keys_is_split_anew_when_some_of_them_move() {
+fn a_multi_key_command_is_split_again_when_some_keys_move() {
     let world = World::start(3);
     let [half, _] = halves(3);
     let keys: Vec<String> = keys_in(part(0, 3)).take(20).collect();
@@ -135,7 +135,7 @@ fn a_command_over_several_keys_is_split_anew_when_some_of_them_move() {
 }
 
 #[test]
-fn a_server_that_left_is_forgotten() {
+fn a_removed_shard_leaves_the_table() {
     let world = World::start(2);
     let mut client = world.client();
     let key = key_in(part(0, 2));
@@ -151,7 +151,7 @@ fn a_server_that_left_is_forgotten() {
 }
 
 #[test]
-fn a_server_at_a_new_address_is_followed_and_the_old_one_is_not_waited_for_long() {
+fn the_router_follows_a_moved_shard_and_times_out_its_old_address() {
     let world = World::start_with(2, |config| config.server_wait = Duration::from_millis(300));
     let key = key_in(part(0, 2));
     let mut client = world.client();
@@ -159,9 +159,9 @@ fn a_server_at_a_new_address_is_followed_and_the_old_one_is_not_waited_for_long(
     world.nodes[0].hold(true);
     client.send_all([format!("SET {key} 2")]);
     world.until_metrics("commands_total 2");
-    // The same volume comes up elsewhere.
+    // The shard restarts at another address.
     let moved = world.start_again(0);
-    until("every thread knows", || moved.state().greetings == 3);
+    until("every thread has reconnected", || moved.state().greetings == 3);
     client.send_all([format!("GET {key}"), format!("SET {key} 3"), format!("GET {key}")]);
     let answer = client.reply();
     assert!(answer.starts_with("-ERR outcome unknown: connection to kv-0"), "{answer}");
@@ -170,12 +170,12 @@ fn a_server_at_a_new_address_is_followed_and_the_old_one_is_not_waited_for_long(
 }
 
 #[test]
-fn a_command_on_one_key_does_not_overtake_a_refused_one_on_several() {
+fn a_single_key_command_does_not_overtake_a_refused_multi_key_command() {
     let world = World::start(2);
     let [half, rest] = halves(2);
     let (held, free) = (key_in(half), key_in(rest));
     let mover = world.nodes.clone();
-    // The frozen half refuses the whole command, although its other key could be served.
+    // One frozen key makes the shard refuse the whole command.
     world.nodes[0].hook("MSET", move || mover[0].freeze(half, true));
     let mut client = world.client();
     client.send_all([

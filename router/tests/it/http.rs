@@ -28,7 +28,7 @@ impl World {
         self.http("GET", path, &[], b"")
     }
 
-    /// One request on a connection of its own.
+    /// Sends one request over a new connection.
     pub(crate) fn http(
         &self,
         method: &str,
@@ -43,7 +43,7 @@ impl World {
             usual.iter().chain(headers).map(|(name, value)| format!("{name}: {value}\r\n"));
         let head = format!("{method} {path} HTTP/1.1\r\n{}\r\n", headers.collect::<String>());
         stream.write_all(head.as_bytes()).expect("the head is read");
-        // The router may answer before it has read a body that is too long.
+        // The router may respond before it has read an oversized body.
         let _ = stream.write_all(body);
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
@@ -81,7 +81,7 @@ fn values_are_put_read_and_deleted() {
 }
 
 #[test]
-fn wrong_requests_get_a_problem_that_says_why() {
+fn invalid_requests_get_problem_details() {
     let world = World::start_with(1, |config| config.value_bytes_max = 1_000);
     let long = vec![b'x'; 1_001];
     type Case<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)], &'a [u8], u16, &'a str);
@@ -105,7 +105,7 @@ fn wrong_requests_get_a_problem_that_says_why() {
 }
 
 #[test]
-fn a_value_is_changed_where_the_conditions_hold() {
+fn conditional_writes_apply_only_if_their_preconditions_hold() {
     let world = World::start(1);
     let etag = |version: u32| Some(format!("\"{version}\""));
     for (n, (headers, body, expected)) in [
@@ -130,14 +130,18 @@ fn a_value_is_changed_where_the_conditions_hold() {
     let delete = |headers: &[(&str, &str)]| world.http("DELETE", "/kv/a", headers, b"").status;
     assert_eq!(delete(&[("If-None-Match", "*")]), 412);
     assert_eq!(delete(&[("If-Match", "*")]), 204);
-    assert_eq!(delete(&[("If-Match", "*")]), 404, "a condition is of no account then");
+    assert_eq!(delete(&[("If-Match", "*")]), 404, "preconditions do not apply to a missing key");
     assert_eq!(world.http("PUT", "/kv/a", &[("If-None-Match", "*")], b"x").status, 201);
     world.nodes[0].state().is_former = true;
-    assert_eq!(world.http("PUT", "/kv/a", &[], b"xx").status, 204, "such a server does not tell");
+    assert_eq!(
+        world.http("PUT", "/kv/a", &[], b"xx").status,
+        204,
+        "older shards report no creation"
+    );
 }
 
 #[test]
-fn a_page_of_somebody_else_changes_nothing() {
+fn cross_origin_writes_are_rejected() {
     let world = World::start(1);
     let foreign = [("Origin", "http://example.org")];
     for (method, path) in [
@@ -158,7 +162,7 @@ fn a_page_of_somebody_else_changes_nothing() {
 }
 
 #[test]
-fn administration_goes_to_the_coordinator_and_says_so_where_there_is_none() {
+fn admin_requests_are_forwarded_or_report_an_unreachable_coordinator() {
     let world = World::start(1);
     let status = world.get("/status").json();
     assert_eq!(
@@ -184,7 +188,7 @@ fn administration_goes_to_the_coordinator_and_says_so_where_there_is_none() {
 }
 
 #[test]
-fn what_became_of_a_change_is_told_where_a_server_does_not_answer() {
+fn a_write_to_an_unresponsive_shard_reports_an_unknown_outcome() {
     let world = World::start_with(2, |config| config.server_wait = Duration::from_millis(200));
     world.nodes[1].hold(true);
     let put = |index| world.http("PUT", &format!("/kv/{}", key_in(part(index, 2))), &[], b"x");

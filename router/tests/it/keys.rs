@@ -18,7 +18,7 @@ fn commands_reach_the_owner_of_their_key() {
 }
 
 #[test]
-fn answers_keep_the_order_of_a_pipeline() {
+fn replies_keep_pipeline_order() {
     let world = World::start(3);
     let mut client = world.client();
     let set = (0..3_000).map(|n| format!("SET key{n} value{n}"));
@@ -30,7 +30,7 @@ fn answers_keep_the_order_of_a_pipeline() {
 }
 
 #[test]
-fn commands_over_several_keys_are_split_and_merged_in_order() {
+fn multi_key_commands_are_split_and_merged_in_order() {
     let world = World::start(3);
     let mut client = world.client();
     let all = |prefix: &str| (0..40).map(|n| format!("{prefix}{n}")).collect::<Vec<_>>().join(" ");
@@ -52,7 +52,7 @@ fn commands_over_several_keys_are_split_and_merged_in_order() {
 }
 
 #[test]
-fn an_error_of_one_part_says_how_much_was_applied() {
+fn a_partial_failure_reports_how_much_was_applied() {
     let world = World::start_with(2, |config| config.server_wait = Duration::from_millis(200));
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     world.nodes[1].cut_at("MSET", Cut::Unexecuted);
@@ -60,7 +60,7 @@ fn an_error_of_one_part_says_how_much_was_applied() {
     assert_eq!(
         client.ask(&format!("MSET {near} 1 {far} 2")),
         "-ERR outcome unknown: connection to kv-1 was lost after sending; the command may or may \
-         not have been applied (MSET was applied to 1 of its 2 keys; this is of the others)"
+         not have been applied (MSET was applied to 1 of its 2 keys; the error concerns the rest)"
     );
     assert_eq!(client.ask(&format!("MGET {near} {far}")), "[1 nil]");
 }

@@ -1,4 +1,4 @@
-//! A router that learns of its servers from the API server of Kubernetes.
+//! Tests of shard discovery through the Kubernetes API server.
 
 use std::net::SocketAddr;
 
@@ -15,12 +15,12 @@ use crate::world::{World, anywhere, key_in, membership, outside, part, servers, 
 struct Kubernetes {
     api: ApiServer,
     world: World,
-    /// Where the second server can move to.
+    /// The address that the second shard can move to.
     elsewhere: SocketAddr,
 }
 
 impl Kubernetes {
-    /// Two servers, at addresses 127.77.`net`.x: their port is always the same.
+    /// Starts two shards at 127.77.`net`.x. They need separate IPs because the port is fixed.
     fn start(net: u8) -> Self {
         let [first, second, elsewhere] =
             [1, 2, 9].map(|host| SocketAddr::from(([127, 77, net, host], NODE_RESP_PORT)));
@@ -36,7 +36,7 @@ impl Kubernetes {
         Self { api, world: World { nodes, router, memberships }, elsewhere }
     }
 
-    /// Commits the ring, tells where the servers are, and waits for the router.
+    /// Publishes the ring and the endpoints, and waits until the router is ready.
     fn introduce(&self) {
         self.announce(&self.world.nodes);
         let ring: Value = serde_json::from_str(&membership(&self.world.nodes).document.to_json())
@@ -64,7 +64,7 @@ impl Kubernetes {
         self.api.put("endpointslices", "kv-nodes-x", slice);
     }
 
-    /// The second server moves.
+    /// Restarts the second shard at another address.
     fn move_on(&self) -> Node {
         let moved = self.world.nodes[1].start_again_at(self.elsewhere);
         self.announce(&[self.world.nodes[0].clone(), moved.clone()]);
@@ -73,7 +73,7 @@ impl Kubernetes {
 }
 
 #[test]
-fn ring_and_servers_come_by_watches_and_nothing_is_polled() {
+fn discovery_uses_watches_and_never_polls() {
     let kubernetes = Kubernetes::start(1);
     let world = &kubernetes.world;
     let ready = world.get("/readyz");
@@ -97,7 +97,7 @@ fn ring_and_servers_come_by_watches_and_nothing_is_polled() {
 }
 
 #[test]
-fn a_server_that_moves_is_followed_and_one_that_is_away_is_not_forgotten() {
+fn a_moved_shard_is_followed_and_a_missing_endpoint_is_remembered() {
     let kubernetes = Kubernetes::start(2);
     let world = &kubernetes.world;
     kubernetes.introduce();
@@ -107,18 +107,18 @@ fn a_server_that_moves_is_followed_and_one_that_is_away_is_not_forgotten() {
 
     kubernetes.announce(&world.nodes[..1]);
     assert_eq!(client.ask(&format!("SET {first} 1")), "OK");
-    assert_eq!(client.ask(&format!("GET {second}")), "1", "it answers where it was");
+    assert_eq!(client.ask(&format!("GET {second}")), "1", "the old address is still used");
     assert_eq!(world.get("/readyz").status, 200);
 
     let moved = kubernetes.move_on();
-    until("it is asked there", || {
+    until("the new address is used", || {
         assert_eq!(client.ask(&format!("GET {second}")), "1");
         !moved.executed().is_empty()
     });
 }
 
 #[test]
-fn the_last_table_stands_while_the_api_server_is_away() {
+fn the_last_table_is_kept_while_the_api_server_is_down() {
     let kubernetes = Kubernetes::start(3);
     let world = &kubernetes.world;
     kubernetes.introduce();
@@ -130,12 +130,12 @@ fn the_last_table_stands_while_the_api_server_is_away() {
     assert_eq!(world.get("/readyz").status, 200);
     let moved = kubernetes.move_on();
     kubernetes.api.set_away(false);
-    until("the router hears of it", || moved.state().greetings > 0);
+    until("the router connects to the new address", || moved.state().greetings > 0);
     assert_eq!(client.ask(&format!("GET {key}")), "1");
 }
 
 #[test]
-fn the_status_is_the_operators_and_changes_are_kubectls() {
+fn status_comes_from_the_operator_and_changes_require_kubectl() {
     let kubernetes = Kubernetes::start(4);
     let world = &kubernetes.world;
     let before = world.get("/status").body;

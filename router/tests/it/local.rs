@@ -1,11 +1,11 @@
-//! What the router answers by itself, and what of it ends a connection.
+//! Tests of commands that the router executes itself, and of input that closes a connection.
 
 use resp::Value;
 
 use crate::world::{World, until};
 
 #[test]
-fn commands_about_the_connection_are_answered_by_the_router() {
+fn connection_commands_are_executed_by_the_router() {
     let world = World::start(1);
     let mut client = world.client();
     for (command, answer) in [
@@ -35,7 +35,7 @@ fn resp3_differs_in_maps_and_nulls() {
     let mut client = world.client();
     client.send_all(["GET a", "HELLO 3", "GET a", "MGET a b c", "MGET a", "SET a 1", "GET a"]);
     client.expect(["nil"]);
-    let Value::Map(hello) = client.value() else { panic!("HELLO 3 answers a map") };
+    let Value::Map(hello) = client.value() else { panic!("HELLO 3 must return a map") };
     assert!(hello.contains(&(Value::Bulk(Some("proto".into())), Value::Integer(3))));
     client.expect(["null", "[null null null]", "[null]", "OK", "1"]);
     assert_eq!(client.ask("RANDOMKEY"), "a");
@@ -45,7 +45,7 @@ fn resp3_differs_in_maps_and_nulls() {
 }
 
 #[test]
-fn malformed_requests_get_an_error_and_end_only_their_connection() {
+fn malformed_requests_get_an_error_and_close_only_their_connection() {
     let world = World::start(1);
     let mut witness = world.client();
     for (bytes, error) in [
@@ -66,9 +66,9 @@ fn malformed_requests_get_an_error_and_end_only_their_connection() {
     assert_eq!(witness.ask("GET a"), "nil");
 }
 
-/// What a web page can have a browser send here.
+/// A web page can make a browser send such requests to the RESP port.
 #[test]
-fn http_ends_its_connection_and_nothing_behind_it_is_done() {
+fn http_on_the_resp_port_is_closed_without_executing_the_body() {
     let world = World::start(1);
     for (first_line, answers) in [("POST / HTTP/1.1", 1), ("PUT / HTTP/1.1", 2)] {
         let mut browser = world.client();
@@ -80,7 +80,7 @@ fn http_ends_its_connection_and_nothing_behind_it_is_done() {
 }
 
 #[test]
-fn commands_over_a_limit_are_refused_and_the_connection_goes_on() {
+fn oversized_commands_are_rejected_and_the_connection_stays_open() {
     let world = World::start_with(1, |config| config.value_bytes_max = 1_000);
     let mut client = world.client();
     let (fits, long) = ("x".repeat(1_000), "x".repeat(1_001));
@@ -94,7 +94,7 @@ fn commands_over_a_limit_are_refused_and_the_connection_goes_on() {
 }
 
 #[test]
-fn one_client_too_many_is_told_so() {
+fn clients_over_the_limit_get_an_error() {
     let world = World::start_with(1, |config| config.clients_max = 1);
     let mut first = world.client();
     assert_eq!(first.ask("PING"), "PONG");

@@ -15,7 +15,7 @@ fn a_write_that_may_have_been_applied_is_never_sent_again() {
         client.send_all(["GET a", "APPEND a 1", "GET a", "GET a"]);
         let unknown = "-ERR outcome unknown: connection to kv-0 was lost after sending; the \
                        command may or may not have been applied";
-        // Reads are sent again.
+        // The reads are retried.
         client.expect(["x", unknown, value, value]);
         let appended = world.nodes[0].executed().iter().filter(|c| c.starts_with("APPEND")).count();
         assert_eq!(appended, usize::from(cut == Cut::Executed));
@@ -23,7 +23,7 @@ fn a_write_that_may_have_been_applied_is_never_sent_again() {
 }
 
 #[test]
-fn what_a_server_did_not_take_before_its_last_word_is_sent_again() {
+fn commands_pending_at_bye_are_resent() {
     let world = World::start(1);
     let mut client = world.client();
     assert_eq!(client.ask("SET a x"), "OK");
@@ -33,19 +33,19 @@ fn what_a_server_did_not_take_before_its_last_word_is_sent_again() {
 }
 
 #[test]
-fn a_read_is_not_sent_again_where_it_could_see_a_later_write_of_its_client() {
+fn a_read_is_not_retried_if_it_could_observe_a_later_write_of_its_client() {
     let world = World::start(1);
     let mut client = world.client();
     assert_eq!(client.ask("SET a x"), "OK");
     world.nodes[0].cut_at("GET a", Cut::Unexecuted);
     client.send_all(["GET a", "GET a", "APPEND a 1", "GET a"]);
-    client.expect(["-TRYAGAIN connection to kv-0 was lost before the answer came; try again"; 2]);
+    client.expect(["-TRYAGAIN connection to kv-0 was lost before the reply arrived; try again"; 2]);
     assert!(client.reply().starts_with("-ERR outcome unknown"));
     client.expect(["x"]);
 }
 
 #[test]
-fn an_answer_does_not_wait_for_a_later_command_whose_server_is_silent() {
+fn a_reply_does_not_wait_for_a_later_command_on_an_unresponsive_shard() {
     let world = World::start_with(2, |config| config.server_wait = Duration::from_secs(3_600));
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
@@ -59,7 +59,7 @@ fn an_answer_does_not_wait_for_a_later_command_whose_server_is_silent() {
 }
 
 #[test]
-fn a_server_that_does_not_answer_is_given_up() {
+fn an_unresponsive_shard_times_out() {
     let world = World::start_with(2, |config| config.server_wait = SHORT);
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
@@ -69,20 +69,20 @@ fn a_server_that_does_not_answer_is_given_up() {
     let answer = client.reply();
     assert!(answer.starts_with("-ERR outcome unknown: connection to kv-1 was lost"), "{answer}");
     client.expect(["OK"]);
-    // It does not even greet any more.
+    // Now the handshake times out too.
     let unreachable = format!(
-        "-TRYAGAIN server kv-1 ({}) is unreachable; the command was not applied; try again",
+        "-TRYAGAIN shard kv-1 ({}) is unreachable; the command was not applied; try again",
         world.nodes[1].address
     );
     assert_eq!(client.ask(&format!("SET {far} 2")), unreachable);
     assert_eq!(client.ask(&format!("GET {near}")), "1");
     world.nodes[1].hold(false);
-    until("the server is back", || client.ask(&format!("SET {far} 3")) == "OK");
+    until("the shard is back", || client.ask(&format!("SET {far} 3")) == "OK");
     assert!(!world.nodes[1].executed().contains(&format!("SET {far} 2")));
 }
 
 #[test]
-fn no_command_waits_for_ever_for_a_server_that_greets_and_says_nothing_more() {
+fn commands_time_out_if_a_shard_hangs_after_the_handshake() {
     let world = World::start_with(2, |config| {
         config.server_wait = SHORT / 2;
         config.refusal_wait = SHORT;
@@ -106,7 +106,7 @@ fn no_command_waits_for_ever_for_a_server_that_greets_and_says_nothing_more() {
 }
 
 #[test]
-fn a_full_queue_to_a_server_is_waited_for_and_named() {
+fn a_full_shard_queue_times_out_with_the_shard_name() {
     let world = World::start_with(1, |config| {
         config.upstream_queue_bytes_max = 10;
         config.refusal_wait = SHORT;
@@ -116,11 +116,11 @@ fn a_full_queue_to_a_server_is_waited_for_and_named() {
     world.nodes[0].hook("GET a", move || holder.hold(true));
     world.nodes[0].cut_at("GET a", Cut::Unexecuted);
     let before = world.nodes[0].state().accepted;
-    // The read waits for the greeting of a new connection, with which it fills the queue.
+    // The retried read fills the queue while the new connection waits for its handshake.
     first.send_all(["GET a"]);
-    until("the router has come again", || world.nodes[0].state().accepted > before);
+    until("the router has reconnected", || world.nodes[0].state().accepted > before);
     until("the queue is full", || {
-        second.ask("GET b").starts_with("-TRYAGAIN server kv-0 takes commands too slowly")
+        second.ask("GET b").starts_with("-TRYAGAIN shard kv-0 is overloaded")
     });
     world.nodes[0].hold(false);
     first.expect(["nil"]);
@@ -128,26 +128,26 @@ fn a_full_queue_to_a_server_is_waited_for_and_named() {
 }
 
 #[test]
-fn a_range_without_a_server_is_waited_for_and_named() {
+fn an_unowned_range_times_out_with_its_expected_owner() {
     let world = World::start_with(2, |config| config.refusal_wait = SHORT);
     world.nodes[1].give(part(1, 2));
     let mut client = world.client();
     world.until_metrics("table_complete 0");
     assert_eq!(world.get("/readyz").status, 200, "the others are served");
     let answer = client.ask(&format!("SET {} 1", key_in(part(1, 2))));
-    assert!(answer.starts_with("-TRYAGAIN no server serves the key's range"), "{answer}");
+    assert!(answer.starts_with("-TRYAGAIN no shard serves the key's range"), "{answer}");
     assert!(answer.contains("it belongs to kv-"), "{answer}");
     assert_eq!(client.ask(&format!("SET {} 1", key_in(part(0, 2)))), "OK");
 }
 
 #[test]
-fn reads_do_not_wait_for_a_disk_behind_writes_of_others() {
+fn reads_do_not_wait_for_the_fsync_of_other_clients_writes() {
     let world = World::start_with(1, |config| config.threads = 1);
     world.nodes[0].state().is_late = true;
     let server = world.start_again(0);
     until("there is a connection for reads", || server.state().greetings == 3);
     let (mut writer, mut reader) = (world.client(), world.client());
-    until("the router is there", || writer.ask("SET a 1") == "OK");
+    until("the router is connected", || writer.ask("SET a 1") == "OK");
 
     server.hold(true);
     writer.send_all(["SET a 2", "GET a"]);
@@ -158,15 +158,15 @@ fn reads_do_not_wait_for_a_disk_behind_writes_of_others() {
 }
 
 #[test]
-fn a_client_that_mixes_reads_and_writes_gets_its_answers_in_order() {
+fn mixed_reads_and_writes_stay_in_order() {
     let world = World::start(1);
     world.nodes[0].state().is_late = true;
     let server = world.start_again(0);
     until("every thread is connected", || server.state().greetings >= 3);
-    // Connections for reads come into being meanwhile.
+    // The read connections are established while the test runs.
     let mut client = world.client();
     let keys = ["a", "b", "c", "d"];
-    until("the router is there", || {
+    until("the router is connected", || {
         keys.iter().all(|key| client.ask(&format!("SET {key} 0")) == "OK")
     });
     for round in 0..200 {

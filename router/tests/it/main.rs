@@ -1,6 +1,6 @@
-//! A router between real clients and scripted servers on the loopback.
+//! Integration tests that run a real router between clients and fake shards on loopback.
 
-#![allow(clippy::panic, reason = "a test that cannot go on has failed")]
+#![allow(clippy::panic, reason = "tests fail by panicking")]
 
 mod access;
 mod client;

@@ -1,4 +1,4 @@
-//! Clients that send more than they read.
+//! Tests of backpressure on clients that send faster than they read.
 
 use std::io::Write as _;
 use std::net::TcpStream;
@@ -8,8 +8,7 @@ use std::time::Duration;
 use crate::client::Client;
 use crate::world::{World, until};
 
-/// With keys and values of this length, commands and answers are each more than the buffers of a
-/// socket hold.
+/// Enough commands, with long keys and values, to overflow the socket buffers in both directions.
 const N_COMMANDS: usize = 20_000;
 const LONG: usize = 1_000;
 
@@ -20,7 +19,7 @@ fn start(configure: impl FnOnce(&mut router::Config)) -> World {
     })
 }
 
-/// A client, the name of a key whose value that is, too, and many commands that ask for it.
+/// Stores a key as its own value. Returns the client, the key, and many encoded GETs for it.
 fn begin(world: &World) -> (Client, String, Vec<u8>) {
     let (mut client, key) = (world.client(), "x".repeat(LONG));
     assert_eq!(client.ask(&format!("SET {key} {key}")), "OK");
@@ -40,7 +39,7 @@ fn a_client_may_send_everything_before_it_reads() {
 }
 
 #[test]
-fn a_client_that_sends_without_end_and_reads_nothing_is_disconnected() {
+fn a_client_that_keeps_sending_and_never_reads_is_disconnected() {
     let world = start(|config| {
         config.ahead_bytes_max = 100_000;
         config.unread_wait = Duration::from_millis(100);
@@ -52,7 +51,7 @@ fn a_client_that_sends_without_end_and_reads_nothing_is_disconnected() {
 }
 
 #[test]
-fn a_client_whose_answers_are_over_the_limit_is_disconnected() {
+fn a_client_whose_replies_exceed_the_limit_is_disconnected() {
     let world = start(|config| {
         config.output_bytes_max = 100_000;
         config.output_bytes_pause = usize::MAX;
@@ -64,24 +63,24 @@ fn a_client_whose_answers_are_over_the_limit_is_disconnected() {
 }
 
 #[test]
-fn a_client_that_reads_slowly_is_waited_for() {
+fn a_slow_reader_is_not_disconnected() {
     let world = start(|config| config.ahead_bytes_max = 100_000);
     let (mut client, value, commands) = begin(&world);
     let mut writer = client.sender();
     let writing = thread::spawn(move || writer.write_all(&commands));
     client.expect(std::iter::repeat_n(&value, N_COMMANDS));
-    writing.join().expect("no panic").expect("everything was taken");
+    writing.join().expect("no panic").expect("all input was sent");
     world.until_metrics("clients_disconnected_total 0");
 }
 
 #[test]
-fn clients_share_their_memory() {
+fn clients_share_one_memory_budget() {
     let world = start(|config| config.clients_bytes_max = 12_000_000);
     let (mut greedy, _, commands) = begin(&world);
     let (mut modest, value, _) = begin(&world);
     let few = &commands[..commands.len() / 4];
     modest.send_raw(few);
-    // Less than what may be read ahead for one client, but together it is too much.
+    // Each client stays below its read-ahead limit, but together they exceed the budget.
     while greedy.try_send_raw(few) {}
     world.until_metrics("clients_disconnected_total 1");
     modest.expect(std::iter::repeat_n(&value, N_COMMANDS / 4));
@@ -91,7 +90,7 @@ fn clients_share_their_memory() {
 #[test]
 fn commands_are_executed_although_their_client_has_closed_without_reading() {
     let world = World::start(1);
-    // DBSIZE is sent alone, so its reply meets the closed connection before the rest is sent.
+    // DBSIZE runs exclusively, so its reply hits the closed connection before the rest is sent.
     let commands = ["PING", "DBSIZE", "DBSIZE", "DBSIZE", "SET last 1"];
     world.nodes[0].hold(true);
     world.client().send_all(commands);

@@ -3,7 +3,7 @@ use ring::{Point, RingRange};
 use crate::world::{World, key_in, part, until};
 
 #[test]
-fn a_transaction_on_one_key_goes_to_its_server_as_one() {
+fn a_single_key_transaction_is_sent_as_one_command() {
     let world = World::start(2);
     let mut client = world.client();
     client.send_all(["MULTI", "SET a 1", "PING", "APPEND a 2", "EXEC", "GET a"]);
@@ -13,7 +13,7 @@ fn a_transaction_on_one_key_goes_to_its_server_as_one() {
 }
 
 #[test]
-fn over_several_servers_only_what_does_not_depend_on_each_other_is_done() {
+fn a_cross_shard_transaction_requires_independent_commands() {
     let world = World::start(2);
     let (near, far) = (key_in(part(0, 2)), key_in(part(1, 2)));
     let mut client = world.client();
@@ -27,7 +27,7 @@ fn over_several_servers_only_what_does_not_depend_on_each_other_is_done() {
 }
 
 #[test]
-fn a_watched_key_counts_across_a_change_of_its_server() {
+fn a_watch_survives_a_handoff() {
     let world = World::start(2);
     let range = part(0, 2);
     let key = key_in(range);
@@ -43,7 +43,7 @@ fn a_watched_key_counts_across_a_change_of_its_server() {
 }
 
 #[test]
-fn what_has_several_keys_does_not_overtake_what_was_sent_before() {
+fn a_transaction_does_not_overtake_an_earlier_multi_key_command() {
     let world = World::start(1);
     let frozen = RingRange::new(Point::of(b"b"), Point::of(b"b")).expect("a point");
     world.nodes[0].freeze(frozen, true);

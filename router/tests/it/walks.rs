@@ -21,7 +21,7 @@ fn texts(value: &Value) -> Vec<String> {
     value.as_slice().expect("an array").iter().map(show).collect()
 }
 
-/// Every key that a command lists; SCAN until its end.
+/// Returns all keys that a command lists, iterating SCAN to completion.
 fn list(client: &mut Client, command: &str) -> Vec<String> {
     let Some(options) = command.strip_prefix("SCAN") else {
         client.send_all([command]);
@@ -59,15 +59,14 @@ fn the_whole_ring_is_counted_listed_and_emptied() {
 }
 
 #[test]
-fn a_move_in_the_middle_of_a_walk_loses_and_doubles_nothing() {
+fn a_handoff_during_a_walk_neither_loses_nor_duplicates_keys() {
     let half = RingRange::new(Point(0), Point(part(0, 2).last().0 / 2)).expect("a range");
     let later = RingRange::new(Point(u128::MAX / 4 * 3), Point::MAX).expect("a range");
     for command in ["DBSIZE", "KEYS *", "SCAN COUNT 50", "FLUSHALL"] {
         let world = World::start(2);
         let mut client = world.client();
         let keys = fill(&mut client);
-        // Before the walk's first piece runs, one part of what it covers moves on, and with the
-        // next piece another part comes back.
+        // Just before each shard executes its first chunk, part of its range moves to the other.
         let (first, second) = (world.nodes.clone(), world.nodes.clone());
         world.nodes[0].hook("RINGKV.", move || hand_over(&first[0], &first[1], half, 2));
         world.nodes[1].hook("RINGKV.", move || hand_over(&second[1], &second[0], later, 2));
@@ -84,12 +83,12 @@ fn a_move_in_the_middle_of_a_walk_loses_and_doubles_nothing() {
             }
         }
         let refused: usize = world.nodes.iter().map(|node| node.state().refusals).sum();
-        assert!(refused > 0, "{command}: no piece met a moving range");
+        assert!(refused > 0, "{command}: no chunk hit a moving range");
     }
 }
 
 #[test]
-fn bounds_and_errors_end_a_walk_clearly() {
+fn limits_and_failures_end_a_walk_with_a_clear_error() {
     let world = World::start_with(2, |config| {
         config.keys_reply_bytes_max = 500;
         config.server_wait = Duration::from_millis(200);

@@ -1,4 +1,4 @@
-//! Scripted servers, a scripted coordinator, and the router between them and the test.
+//! The test fixture: a real router with fake shards and a fake coordinator.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use crate::client::Client;
 use crate::fake::{self, Node};
 
-/// No test waits longer for one condition.
+/// Timeout for one condition.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 pub(crate) struct World {
@@ -28,12 +28,12 @@ pub(crate) struct World {
     pub(crate) memberships: watch::Sender<Membership>,
 }
 
-/// Any free port of this machine.
+/// A loopback address with an ephemeral port.
 pub(crate) fn anywhere() -> SocketAddr {
     ([127, 0, 0, 1], 0).into()
 }
 
-/// The part of the ring that a server of so many owns at first: equal parts, in order.
+/// The initial range of shard `index` when the ring is split evenly among `of` shards.
 pub(crate) fn part(index: usize, of: usize) -> RingRange {
     let width = u128::MAX / of as u128;
     let start = width * index as u128;
@@ -51,7 +51,7 @@ pub(crate) fn key_in(range: RingRange) -> String {
     keys_in(range).next().expect("a key")
 }
 
-/// A runtime on a thread that lives as long as the process.
+/// Starts a runtime on a background thread that lives as long as the process.
 pub(crate) fn outside() -> Handle {
     let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let handle = runtime.handle().clone();
@@ -59,7 +59,7 @@ pub(crate) fn outside() -> Handle {
     handle
 }
 
-/// Serves HTTP; answers where.
+/// Serves HTTP on the given runtime, and returns the address.
 pub(crate) fn serve(outside: &Handle, routes: axum::Router) -> SocketAddr {
     let listener = std::net::TcpListener::bind(anywhere()).expect("a port");
     listener.set_nonblocking(true).expect("a setting");
@@ -71,7 +71,7 @@ pub(crate) fn serve(outside: &Handle, routes: axum::Router) -> SocketAddr {
     address
 }
 
-/// Servers that share the ring, at these addresses.
+/// Starts one shard at each address, splitting the ring evenly among them.
 pub(crate) fn servers(outside: &Handle, at: &[SocketAddr]) -> Vec<Node> {
     let start = |(index, address): (usize, &SocketAddr)| {
         let claim = Claim { epoch: 1, frozen: false };
@@ -115,12 +115,12 @@ impl World {
         Client::connect(self.router.resp_address)
     }
 
-    /// Waits until the router's metrics say this.
+    /// Waits until the router's metrics contain this sample.
     pub(crate) fn until_metrics(&self, say: &str) {
         until(say, || self.get("/metrics").body.contains(&format!("ringkv_router_{say}\n")));
     }
 
-    /// Another process on the same volume, at another address; the membership says so.
+    /// Restarts a shard at another address and updates the membership.
     pub(crate) fn start_again(&self, index: usize) -> Node {
         let mut nodes = self.nodes.clone();
         nodes[index] = self.nodes[index].start_again_at(anywhere());
@@ -128,14 +128,14 @@ impl World {
         nodes.swap_remove(index)
     }
 
-    /// The membership says from now on that these are the servers.
+    /// Publishes a membership that consists of these shards.
     pub(crate) fn announce(&self, nodes: &[Node]) {
         self.memberships.send_modify(|known| {
             *known = Membership { generation: known.generation + 1, ..membership(nodes) };
         });
     }
 
-    /// Moves a range with its records from one server to another, as a handoff does.
+    /// Moves a range and its records from one shard to another, as a handoff does.
     pub(crate) fn hand_over(&self, from: usize, to: usize, range: RingRange, epoch: u64) {
         hand_over(&self.nodes[from], &self.nodes[to], range, epoch);
     }
@@ -151,7 +151,7 @@ pub(crate) fn hand_over(from: &Node, to: &Node, range: RingRange, epoch: u64) {
 pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let limit = Instant::now() + PATIENCE;
     while !condition() {
-        assert!(Instant::now() < limit, "not in time: {what}");
+        assert!(Instant::now() < limit, "timed out waiting until {what}");
         thread::sleep(Duration::from_millis(1));
     }
 }

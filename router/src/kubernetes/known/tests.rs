@@ -33,26 +33,26 @@ fn slice(name: &str, endpoints: &[(&str, &str)]) -> EndpointSlice {
     EndpointSlice { metadata, endpoints: endpoints.collect(), ..EndpointSlice::default() }
 }
 
-/// Generation, epoch, and the servers with their addresses.
+/// Asserts that there is a new membership with this generation, epoch and shard addresses.
 fn check(known: &mut Known, generation: u64, epoch: u64, servers: &[(&str, &str)]) {
     let membership = known.membership().expect("another membership");
     assert_eq!((membership.generation, membership.document.epoch), (generation, epoch));
     let found: Vec<(&str, &str)> =
         membership.servers.iter().map(|(name, at)| (&**name, &*at.resp)).collect();
     assert_eq!(found, servers);
-    assert_eq!(known.membership(), None, "it is told once");
+    assert_eq!(known.membership(), None, "each membership is returned once");
 }
 
-/// A router that has seen its cluster, with one server.
+/// The state of a router that has observed a cluster with one shard.
 fn started() -> Known {
     let mut known = known();
-    known.take_cluster(Event::Init).expect("no news");
+    known.take_cluster(Event::Init).expect("no error");
     known.take_cluster(Event::InitApply(object(5, 'a'))).expect("a ring");
     known.take_cluster(Event::InitDone).expect("it is there");
     assert_eq!(known.membership(), None, "no endpoints are known yet");
     known.take_slice(&Event::Init);
     known.take_slice(&Event::InitApply(slice("x", &[("demo-0", "10.0.0.1")])));
-    assert_eq!(known.membership(), None, "the list is not whole yet");
+    assert_eq!(known.membership(), None, "the list is not complete yet");
     known.take_slice(&Event::InitDone);
     check(&mut known, 1, 5, &[("demo-0", "10.0.0.1:6400")]);
     known
@@ -72,18 +72,18 @@ fn each_change_gives_a_new_membership() {
 }
 
 #[test]
-fn a_new_list_takes_the_place_of_the_old_one_whole() {
+fn a_relist_takes_effect_atomically() {
     let mut known = started();
     known.take_slice(&Event::Init);
     known.take_slice(&Event::InitApply(slice("z", &[("demo-1", "10.0.0.2")])));
     assert_eq!(known.membership(), None);
     known.take_slice(&Event::InitDone);
-    // The member stays where it was; it may come back there.
+    // A ring member keeps its last address, because it may come back there.
     check(&mut known, 2, 5, &[("demo-0", "10.0.0.1:6400"), ("demo-1", "10.0.0.2:6400")]);
 }
 
 #[test]
-fn what_is_known_is_kept_when_the_cluster_says_less() {
+fn the_ring_is_kept_when_the_resource_has_no_usable_one() {
     let mut known = started();
     let check_kept = |known: &mut Known, event, says: &str| {
         let error = known.take_cluster(event).expect_err("no newer ring");
@@ -97,14 +97,14 @@ fn what_is_known_is_kept_when_the_cluster_says_less() {
     check_kept(&mut known, Event::Apply(object(4, 'a')), "epoch 5 to 4");
     check_kept(&mut known, Event::Delete(object(5, 'a')), "there is no KvCluster apps/demo");
     assert!(known.facts().object.is_none());
-    known.take_cluster(Event::Init).expect("no news");
+    known.take_cluster(Event::Init).expect("no error");
     check_kept(&mut known, Event::InitDone, "there is no KvCluster apps/demo");
 }
 
 #[test]
-fn a_server_is_where_its_latest_group_was_led_last() {
+fn a_shard_is_routed_to_the_last_leader_of_its_newest_group() {
     let mut known = started();
-    assert_eq!(known.hosts(), None, "with one copy nobody is asked");
+    assert_eq!(known.hosts(), None, "unreplicated clusters are not polled");
     let mut with_copies = object(5, 'a');
     with_copies.data["spec"] = json!({ "copies": 3 });
     known.take_cluster(Event::Apply(with_copies)).expect("a ring");

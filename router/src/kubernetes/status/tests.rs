@@ -41,7 +41,7 @@ fn condition(kind: &str, status: &str, reason: &str, message: &str) -> Value {
 }
 
 #[test]
-fn the_state_is_that_of_the_conditions() {
+fn the_state_is_derived_from_the_conditions() {
     let check = |conditions: &[Value], state: ClusterState, reasons: &[&str]| {
         let status = told(&json!({ "conditions": conditions }));
         assert_eq!((status.state, status.reasons), (state, reasons.map_to_owned()));
@@ -85,7 +85,7 @@ impl MapToOwned for [&str] {
 }
 
 #[test]
-fn servers_are_told_by_the_operator_and_placed_by_the_router() {
+fn shard_states_come_from_the_operator_and_addresses_from_the_router() {
     let status = told(&json!({
         "servers": [
             { "name": "kv-0", "role": "Member", "ready": true, "share": "50 %" },
@@ -114,7 +114,7 @@ fn servers_are_told_by_the_operator_and_placed_by_the_router() {
 }
 
 #[test]
-fn what_is_not_understood_is_left_out() {
+fn malformed_status_fields_are_omitted() {
     let status = told(&json!({ "servers": 7, "conditions": [{ "odd": 1 }], "rebalance": [] }));
     assert_eq!(status.servers.len(), 3);
     assert_eq!((status.epoch, status.state), (2, ClusterState::Starting));

@@ -29,15 +29,15 @@ impl Case {
         }
     }
 
-    /// Takes an answer that refuses a range, or not.
+    /// Receives one reply, which optionally refuses a range.
     fn answer(&mut self, refused: Option<RingRange>) {
-        let (_, number) = self.queue.pop().expect("something is under way");
+        let (_, number) = self.queue.pop().expect("a pending request");
         if let Some(range) = refused {
             self.queue.refused(range, number);
         }
     }
 
-    /// What is told to resume.
+    /// Resumes ranges and returns how many resume commands were queued.
     fn resumed(&mut self) -> usize {
         let before = self.queue.queued;
         self.queue.resume(self.now);
@@ -46,7 +46,7 @@ impl Case {
 }
 
 #[test]
-fn a_refused_range_is_blocked_until_all_that_was_sent_is_answered() {
+fn a_refused_range_is_blocked_until_earlier_requests_have_replies() {
     let mut case = Case::new();
     case.push(3);
     case.answer(Some(range(10, 20)));
@@ -54,9 +54,9 @@ fn a_refused_range_is_blocked_until_all_that_was_sent_is_answered() {
     assert!(!case.queue.blocks_point(Point(9)) && !case.queue.blocks_point(Point(21)));
     assert!(case.queue.blocks_range(&range(0, 10)) && !case.queue.blocks_range(&range(21, 30)));
     assert_eq!(case.resumed(), 0);
-    // Sent before the refusal was seen, so refused by the same mark: nothing new.
+    // This request predates the refusal, so its own refusal adds no barrier.
     case.answer(Some(range(10, 20)));
-    // Sent after it: others go on.
+    // A request for another range, sent after the refusal, does not delay the resume.
     case.push(1);
     assert_eq!(case.resumed(), 0);
     case.answer(None);
@@ -79,21 +79,21 @@ fn a_refusal_after_resuming_blocks_again() {
 }
 
 #[test]
-fn another_range_has_a_barrier_of_its_own() {
+fn each_refused_range_has_its_own_barrier() {
     let mut case = Case::new();
     case.push(2);
     case.answer(Some(range(10, 20)));
     case.push(1);
     case.answer(Some(range(10, 30)));
     assert_eq!(case.resumed(), 1, "the first range");
-    assert!(case.queue.blocks_point(Point(15)), "the second range still holds it");
+    assert!(case.queue.blocks_point(Point(15)), "the second range still blocks it");
     case.answer(None);
     assert_eq!(case.resumed(), 1);
     assert!(!case.queue.blocks_point(Point(15)));
 }
 
 #[test]
-fn what_was_written_whole_may_have_been_applied() {
+fn fully_written_requests_may_have_been_applied() {
     let mut case = Case::new();
     case.push(3);
     let len = frame().len();
@@ -109,7 +109,7 @@ fn what_was_written_whole_may_have_been_applied() {
 }
 
 #[test]
-fn what_a_server_did_not_take_before_its_last_word_was_not_applied() {
+fn requests_pending_at_bye_were_not_applied() {
     let mut case = Case::new();
     case.push(3);
     case.queue.wrote(2 * frame().len(), case.now);
@@ -118,11 +118,11 @@ fn what_a_server_did_not_take_before_its_last_word_was_not_applied() {
     assert!(case.queue.is_over());
     let lost = case.queue.take_lost(case.now);
     assert_eq!((lost.sent.len(), lost.unsent.len()), (0, 2));
-    assert!(!case.queue.is_over(), "the next connection is another one");
+    assert!(!case.queue.is_over(), "the queue is reset for the next connection");
 }
 
 #[test]
-fn what_waits_too_long_for_a_connection_is_taken_out() {
+fn requests_expire_while_disconnected() {
     let mut case = Case::new();
     case.push(2);
     let begin = case.now;
@@ -139,7 +139,7 @@ fn what_waits_too_long_for_a_connection_is_taken_out() {
 }
 
 #[test]
-fn later_writes_do_not_prolong_the_wait_for_the_first_answer() {
+fn later_writes_do_not_extend_the_reply_timeout() {
     let mut case = Case::new();
     let len = frame().len();
     let seconds = |case: &Case, n| case.now + Duration::from_secs(n);

@@ -1,4 +1,4 @@
-//! What a scripted server makes of each command.
+//! Command execution in the fake shard.
 
 use bytes::Bytes;
 use resp::Command;
@@ -41,7 +41,7 @@ pub(super) fn run(state: &mut State, spec: &CommandSpec, command: &Command) -> R
         (Id::Ping, _) => Reply::Simple("PONG"),
         (Id::RingkvExec, _) => run_transaction(state, command),
         (Id::RingkvScan | Id::RingkvCount | Id::RingkvFlush, _) => {
-            let (range, limit) = parse_piece(command).expect("a piece");
+            let (range, limit) = parse_piece(command).expect("a chunk");
             let mut inside = records.keys().filter(|(point, _)| range.contains(*point)).cloned();
             let found: Vec<(Point, Bytes)> = inside.by_ref().take(limit).collect();
             let next = next_reply(inside.next().map(|(point, _)| point));
@@ -77,7 +77,7 @@ fn run_transaction(state: &mut State, command: &Command) -> Reply {
     Reply::Array(commands.map(reply).collect())
 }
 
-/// The version of a value is its length.
+/// Executes a versioned command, using a value's length as its version.
 fn run_versioned(state: &mut State, id: Id, key: &(Point, Bytes), command: &Command) -> Reply {
     let old = state.records.get(key).cloned();
     let current = old.as_ref().map_or(Reply::Null, |value| Reply::count(value.len()));
