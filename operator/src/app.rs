@@ -1,4 +1,4 @@
-//! Shell. One operator process: stands for election, reconciles while it leads, ends in order.
+//! Shell. The operator process: leader election, the controller, and graceful shutdown.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,16 +21,16 @@ use crate::metrics::Metrics;
 use crate::watches::api;
 use crate::{controller, http};
 
-/// Pause between two looks for the custom resource's definition.
+/// Interval between checks for the CRD at startup.
 const DEFINITION_PAUSE: Duration = Duration::from_secs(2);
-/// How long the end of the process may take.
+/// Deadline for a graceful shutdown.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
 
-/// Runs an operator until the process is asked to stop. One that loses the lead stands for election
-/// again.
+/// Runs the operator until it receives a shutdown signal. After losing leadership, it rejoins the
+/// election.
 ///
 /// # Errors
-/// It could not start, or not go on.
+/// Startup failed, the operator may not list KvClusters, or the shutdown timed out.
 pub fn run(config: Config) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(run_async(config))
@@ -53,7 +53,7 @@ async fn run_async(config: Config) -> anyhow::Result<()> {
             drain.start();
             match tokio::time::timeout(DRAIN_WAIT, work).await {
                 Ok(result) => result,
-                Err(_) => bail!("the work at hand did not end within {} s", DRAIN_WAIT.as_secs()),
+                Err(_) => bail!("the shutdown did not finish within {} s", DRAIN_WAIT.as_secs()),
             }
         }
     };
@@ -61,13 +61,13 @@ async fn run_async(config: Config) -> anyhow::Result<()> {
     result
 }
 
-/// A client whose requests have a time limit, and are counted with what comes of them.
+/// Creates a Kubernetes client that applies a timeout to requests and records metrics for them.
 async fn client(metrics: &Arc<Metrics>) -> anyhow::Result<Client> {
     let mut config = kube::Config::infer().await.context(
         "find the API server: run inside a pod with a service account, or set KUBECONFIG",
     )?;
-    // The client would repeat an eviction that the disruption budget refuses until it times out.
-    // A failed reconcile is retried anyway.
+    // The client would retry an eviction that the PodDisruptionBudget rejects until it times out. A
+    // failed reconcile is retried anyway.
     config.default_retry = false;
     let (counting, hearing) = (Arc::clone(metrics), Arc::clone(metrics));
     let count = MapRequestLayer::new(move |request: ::http::Request<Body>| {
@@ -78,7 +78,7 @@ async fn client(metrics: &Arc<Metrics>) -> anyhow::Result<Client> {
         hearing.heard(&result);
         result
     });
-    let client = ClientBuilder::try_from(config).context("make a client")?;
+    let client = ClientBuilder::try_from(config).context("create the Kubernetes client")?;
     Ok(client.with_layer(&TimeLimitLayer::default()).with_layer(&hear).with_layer(&count).build())
 }
 
@@ -94,7 +94,7 @@ async fn work(
     }
     let mut candidate = Candidate::new(client.clone(), &config);
     loop {
-        tracing::info!(identity = config.identity, "waiting for the lead");
+        tracing::info!(identity = config.identity, "waiting to acquire the leader Lease");
         tokio::select! {
             () = candidate.elected() => {}
             () = drain.signaled() => break,
@@ -104,10 +104,10 @@ async fn work(
         tokio::select! {
             () = controller::run(&client, &config, &metrics, &drain) => break,
             () = candidate.deposed() => {
-                // Whatever was at work has ended with the controller.
+                // Dropping the controller has canceled every reconcile in progress.
                 metrics.leads.set(0);
                 metrics.backlog().observe([], Duration::ZERO);
-                tracing::warn!("the lease could not be renewed, or another operator has it");
+                tracing::warn!("lost leadership: the Lease expired or was taken over");
             }
         }
     }
@@ -115,7 +115,7 @@ async fn work(
     Ok(())
 }
 
-/// Waits until the API server knows the custom resource.
+/// Waits until the KvCluster CRD is installed.
 async fn definition(client: &Client, config: &Config) -> anyhow::Result<()> {
     let api: Api<KvCluster> = api(client, config.namespaces.first().map(String::as_str));
     let mut told = None;
@@ -123,15 +123,15 @@ async fn definition(client: &Client, config: &Config) -> anyhow::Result<()> {
         match api.list_metadata(&ListParams::default().limit(1)).await {
             Ok(_) => return Ok(()),
             Err(error) if is_forbidden(&error) => bail!(
-                "the service account may not list kvclusters: {}; install the chart's roles",
+                "the service account may not list kvclusters: {}; install the chart's RBAC roles",
                 in_words(&error)
             ),
             Err(error) => {
                 let why = match &error {
                     Error::Api(status) if is_unknown(status) => {
-                        format!("the API server does not know KvClusters: {DEFINITION}")
+                        format!("the API server does not recognize KvCluster: {DEFINITION}")
                     }
-                    error => format!("the API server does not answer: {}", in_words(error)),
+                    error => format!("cannot reach the API server: {}", in_words(error)),
                 };
                 if told.as_ref() != Some(&why) {
                     tracing::warn!("waiting: {why}");

@@ -1,12 +1,10 @@
-//! Shell. Brings objects to their desired form by server-side apply, and writes nothing where
-//! nothing has changed.
+//! Shell. Writes a cluster's objects with server-side apply, skipping those that are up to date.
 //!
-//! Nothing is written to an object that belongs to an earlier resource of the cluster's name: it
-//! goes with that one, and what it holds (a token, pods) is not this cluster's.
+//! An object that is owned by an earlier KvCluster of the same name is never written: it awaits
+//! garbage collection, and its contents (a token, pods) do not belong to this cluster.
 //!
-//! What was applied is remembered with the version that the API server gave it. An object is
-//! applied again only when the desired form is another one, or when somebody else has changed the
-//! object since.
+//! Each write is recorded with the version that the API server returned. An object is applied again
+//! only if its desired state has changed, or if another client has modified it since.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -23,46 +21,44 @@ use crate::obstacle::Obstacle;
 use crate::owner;
 use crate::watches::Watched;
 
-/// Who applies: the field manager of everything that the operator owns.
+/// The field manager of every object that the operator owns.
 pub(crate) const FIELD_MANAGER: &str = "ringkv-operator";
 
-/// What was written last to each object, by kind and name.
+/// The last write to each object, by kind and name.
 pub(crate) type WrittenObjects = BTreeMap<(String, String), Written>;
 
-/// What was written last to an object.
+/// A record of the last write to an object.
 #[derive(Debug)]
 pub(crate) struct Written {
-    /// A hash of the desired form.
+    /// A hash of the desired object.
     desired: u64,
     uid: Option<String>,
     version: Option<i64>,
 }
 
-/// What came of applying all objects.
+/// The result of applying all objects of a cluster.
 #[derive(Debug, Default)]
 pub(crate) struct Applied {
     /// Whether the StatefulSet was written.
     pub(crate) is_set_written: bool,
     /// Whether the cache still has an older StatefulSet or Deployment than the API server.
     pub(crate) is_workload_stale: bool,
-    /// Whether an object was not as it was looked at: it is to be looked again.
+    /// Whether an object has changed since it was observed, which calls for another reconcile.
     pub(crate) has_changed: bool,
-    /// Whether a role, its binding or a network policy was refused.
+    /// Whether a Role, RoleBinding or NetworkPolicy could not be applied.
     pub(crate) lacks_access: bool,
-    /// The first refusal.
+    /// The first error.
     pub(crate) refused: Option<Obstacle>,
 }
 
-/// What came of applying one object.
 enum Outcome {
-    /// It has that form already.
     Unchanged,
     Written,
-    /// It is not the version that was looked at any more.
+    /// The object was modified or deleted since it was observed.
     Changed,
 }
 
-/// Brings every object to its form. One that is refused keeps none of the others from it.
+/// Applies every manifest. A failure does not prevent the remaining ones from being applied.
 pub(crate) async fn apply(
     client: &Client,
     watched: &Watched,
@@ -104,7 +100,7 @@ async fn apply_one(
     let api: Api<DynamicObject> = Api::namespaced_with(client.clone(), &namespace, &kind);
     let found = match watched.metadata(&kind.kind, &namespace, &name) {
         Some(seen) => Some(seen),
-        // What is watched lags behind, or it has lost its label, or it is not there.
+        // The cache lags behind, the object has lost its label, or it does not exist.
         None => {
             let found = api.get_metadata_opt(&name).await;
             let found = found.map_err(Obstacle::to(format!("read {called}")))?;
@@ -137,7 +133,8 @@ async fn apply_one(
 }
 
 impl Written {
-    /// Whether an object is still as it was written: what is seen may be older than that.
+    /// Whether the object is unmodified since this write. The cache may still hold an older
+    /// version.
     fn covers(&self, found: &ObjectMeta) -> bool {
         let has_label = found.labels.as_ref().is_some_and(|all| all.contains_key(CLUSTER_LABEL));
         let seen = version(found);
@@ -145,8 +142,8 @@ impl Written {
     }
 }
 
-/// How often an object was changed, as far as it concerns us: its specification, or all of it for
-/// kinds that have no generation. `None` if the API server does not count.
+/// The object's generation, or its resource version for kinds that have no generation. Returns
+/// `None` if the resource version is not a number.
 fn version(metadata: &ObjectMeta) -> Option<i64> {
     let resource_version = || metadata.resource_version.as_ref()?.parse().ok();
     metadata.generation.or_else(resource_version)
@@ -163,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_seen_may_be_older_than_what_was_written() {
+    fn the_cache_may_be_older_than_the_last_write() {
         let object = |generation, version: &str| ObjectMeta {
             generation,
             resource_version: Some(version.to_owned()),

@@ -8,7 +8,7 @@ use crd::api::ClusterName;
 
 /// The operator reports itself as not ready once a cluster has waited this long.
 const MAX_WAIT: Duration = Duration::from_secs(120);
-/// How many clusters that report names.
+/// Maximum number of clusters that the readiness message names.
 const MAX_NAMED: usize = 10;
 
 /// The UID and generation of a KvCluster.
@@ -29,7 +29,7 @@ struct Entry {
 }
 
 impl Backlog {
-    /// Takes all clusters that exist now, and forgets the others.
+    /// Records the clusters that currently exist, and drops all others.
     pub(crate) fn observe(
         &mut self,
         clusters: impl IntoIterator<Item = (ClusterName, Revision)>,
@@ -55,7 +55,7 @@ impl Backlog {
         self.clusters.iter().map(move |(name, entry)| (name, wait(entry)))
     }
 
-    /// Names the clusters that have waited too long, if there are any.
+    /// Returns a message that names the clusters that have waited too long, if there are any.
     pub(crate) fn trouble(&self) -> Option<String> {
         let late = self.waits().filter(|(_, wait)| *wait > MAX_WAIT).take(MAX_NAMED);
         let names: Vec<String> = late.map(|(name, _)| name.to_string()).collect();

@@ -1,5 +1,5 @@
-//! Pure. The objects of a cluster, as they shall be. Each is applied whole: what is not said here
-//! is left to the API server's defaults and to other field managers.
+//! Pure. Builds the desired Kubernetes objects of a cluster. Fields that are omitted here are left
+//! to the API server's defaults and to other field managers.
 
 mod access;
 mod disruption;
@@ -22,16 +22,16 @@ pub(crate) use self::secrets::{PASSWORD, TOKEN, secret};
 use crate::facts::Facts;
 use crate::validate::ValidCluster;
 
-/// An object as it shall be, and where its kind is in the API.
+/// A desired object, with the API resource of its kind.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Manifest {
     pub(crate) kind: ApiResource,
     pub(crate) object: DynamicObject,
 }
 
-/// All objects of a cluster but its secrets, which are made once, and its volume claims, which the
-/// StatefulSet makes. What pods need comes before the pods. How many server pods there shall be is
-/// up to the plan.
+/// Builds all objects of a cluster except its Secrets, which are created once, and its PVCs, which
+/// the StatefulSet creates. Objects that pods depend on come first. The plan determines the number
+/// of storage pods.
 pub(crate) fn objects(
     cluster: &ValidCluster,
     facts: &Facts,
@@ -54,7 +54,7 @@ pub(crate) fn objects(
     objects
 }
 
-/// An object of that kind; a field that is null is left out.
+/// Builds an object of kind `K`, omitting null fields.
 fn manifest<K>(metadata: ObjectMeta, mut data: Value) -> Manifest
 where
     K: Resource<DynamicType = ()>,
@@ -75,7 +75,6 @@ fn drop_nulls(value: &mut Value) {
     }
 }
 
-/// Name, labels and owner of an object.
 fn metadata(cluster: &ValidCluster, component: Component, name: String) -> ObjectMeta {
     let owner = OwnerReference {
         controller: Some(true),
@@ -91,7 +90,6 @@ fn metadata(cluster: &ValidCluster, component: Component, name: String) -> Objec
     }
 }
 
-/// Labels of an object, and of a pod, of that kind.
 fn labels(cluster: &ValidCluster, component: Component) -> BTreeMap<String, String> {
     let pairs = [
         ("app.kubernetes.io/name", "ringkv"),
@@ -103,7 +101,6 @@ fn labels(cluster: &ValidCluster, component: Component) -> BTreeMap<String, Stri
     pairs.map(|(key, value)| (key.to_owned(), value.to_owned())).into()
 }
 
-/// Selects the pods of that kind.
 fn selector(cluster: &ValidCluster, component: Component) -> Value {
     json!({ "matchLabels": cluster.names().selector(component) })
 }

@@ -1,5 +1,5 @@
-//! Shell. Which cluster a resource stands for: its own, or one whose volumes were kept when an
-//! earlier resource of that name was deleted.
+//! Shell. Assigns the cluster ID of a KvCluster: a new one, or the ID of the volumes that were
+//! retained when an earlier KvCluster of the same name was deleted.
 
 use std::collections::BTreeSet;
 
@@ -14,16 +14,16 @@ use serde_json::json;
 use crate::facts::ClaimFacts;
 use crate::obstacle::Obstacle;
 
-/// The id under which the cluster's volumes are known. It is settled once, durably, before anything
-/// is made.
+/// Returns the ID that identifies the cluster's volumes. It is persisted in the status once, before
+/// any object is created.
 pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<ClusterId, Obstacle> {
     if let Some(id) = noted(cluster) {
         return parse(id);
     }
-    let failed = || Obstacle::to("settle the cluster's id");
+    let failed = || Obstacle::to("assign the cluster ID");
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     let clusters: Api<KvCluster> = Api::namespaced(client.clone(), &namespace);
-    // What is watched may lag behind a note of our own.
+    // The cache may not show the operator's own write yet.
     let live = clusters.get(&name).await.map_err(failed())?;
     if let Some(id) = noted(&live) {
         return parse(id);
@@ -34,7 +34,7 @@ pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<Clust
     let uid = live.uid().unwrap_or_default();
     if claims.iter().any(|claim| is_ending(claim, &uid)) {
         return Err(Obstacle::Waiting(format!(
-            "volume claims of an earlier cluster {name} are being deleted; waiting until they are"
+            "waiting for the PVCs of an earlier KvCluster named {name} to be deleted"
         )));
     }
     let kept = claims.iter().map(ClaimFacts::of).filter(|claim| claim.is_bound);
@@ -45,8 +45,8 @@ pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<Clust
         [id] => parse(id)?,
         _ => {
             return Err(Obstacle::Failed(format!(
-                "the volume claims labelled {CLUSTER_LABEL}={name} belong to {} clusters ({}): \
-                 delete those that are not wanted",
+                "the PVCs labeled {CLUSTER_LABEL}={name} belong to {} different clusters ({}); \
+                 delete the PVCs that you no longer need",
                 ids.len(),
                 ids.join(", ")
             )));
@@ -60,7 +60,7 @@ pub(crate) async fn settle(client: &Client, cluster: &KvCluster) -> Result<Clust
     Ok(id)
 }
 
-/// Whether a claim goes, or will, as that of an earlier resource.
+/// Whether a PVC is terminating, or will be garbage-collected with an earlier KvCluster.
 fn is_ending(claim: &PersistentVolumeClaim, uid: &str) -> bool {
     let mut owners = claim.owner_references().iter();
     claim.metadata.deletion_timestamp.is_some()
@@ -72,6 +72,6 @@ fn noted(cluster: &KvCluster) -> Option<&str> {
 }
 
 fn parse(id: &str) -> Result<ClusterId, Obstacle> {
-    let wrong = || format!("`{id}` is not the id of a cluster: 32 hexadecimal digits");
+    let wrong = || format!("`{id}` is not a valid cluster ID: expected 32 hexadecimal digits");
     id.parse().map_err(|_| Obstacle::Failed(wrong()))
 }

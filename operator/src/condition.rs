@@ -1,15 +1,15 @@
-//! Pure. Conditions of the status.
+//! Pure. Builds status conditions, and derives the summary conditions from them.
 
 use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 
-/// The longest message of a condition, in characters.
+/// Maximum length of a condition's message, in characters.
 const MAX_MESSAGE: usize = 1_000;
-/// The reasons of `Degraded` that only a person can remove. `Blocked` is not among them: a pod that
-/// cannot be scheduled may be waiting for an autoscaler.
+/// The reasons for `Degraded` that need manual intervention. `Blocked` is not among them: an
+/// unschedulable pod may be waiting for an autoscaler.
 const STALLED: [&str; 3] = [reason::INVALID_SPEC, reason::DATA_LOST, reason::VOLUMES_CANNOT_GROW];
 
-/// Whether a condition holds, and why.
+/// The status, reason and message of a condition.
 #[derive(Debug)]
 pub(crate) struct Verdict {
     pub(crate) holds: bool,
@@ -26,7 +26,7 @@ impl Verdict {
         Self { holds: false, ..Self::yes(reason, message) }
     }
 
-    /// The condition of that type. Where it holds as before, it keeps the time of its transition.
+    /// Builds a condition of type `of`, keeping its transition time if its status is unchanged.
     pub(crate) fn condition(
         self,
         of: ConditionType,
@@ -61,7 +61,7 @@ pub(crate) fn summarize(
 ) -> KvClusterStatus {
     use ConditionType::{Available, Degraded, Progressing, Ready, Reconciling, Stalled};
     let when = |of, value| status.condition(of).filter(|it| it.status == value).cloned();
-    // While it is paused, the other conditions are not updated.
+    // While the cluster is paused, the other conditions are not updated.
     let paused = when(Progressing, "False").filter(|it| it.reason == reason::PAUSED);
     let unavailable = when(Available, "False").filter(|it| it.reason != reason::BOOTSTRAPPING);
     let degraded = when(Degraded, "True");
@@ -72,7 +72,7 @@ pub(crate) fn summarize(
     if let Some(worst) = &worst {
         status.phase = Some(worst.reason.clone());
     }
-    // Such a cluster is all that it can be, as on a Kubernetes with one node.
+    // A shared node does not prevent `Ready`: single-node Kubernetes cannot do any better.
     let worst = worst.filter(|it| it.reason != reason::SHARED_MACHINE);
     let progressing = status.condition(Progressing).filter(|it| it.status == "True").cloned();
     let unready = stalled.clone().or(worst).or(progressing);
@@ -85,7 +85,7 @@ pub(crate) fn summarize(
         let verdict = Verdict { holds, reason: "", message: cause.message };
         Condition { reason: cause.reason, ..verdict.condition(of, generation, before, now) }
     };
-    let ready = Verdict::yes(reason::AS_SPECIFIED, "the cluster serves and is as specified");
+    let ready = Verdict::yes(reason::AS_SPECIFIED, "the cluster is available and matches its spec");
     status.conditions.push(match unready {
         Some(cause) => because(Ready, false, cause),
         None => ready.condition(Ready, generation, before, now),

@@ -1,18 +1,18 @@
-//! Pure. What an operator is told at its start.
+//! Pure. The operator's startup configuration.
 
 use std::net::SocketAddr;
 
 /// The configuration of one operator process.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The image of servers and routers whose cluster names none.
+    /// The default image of storage pods and routers, used if `spec.image` is not set.
     pub image: String,
-    /// The namespaces whose clusters it cares for; all if empty.
+    /// The namespaces to watch. If empty, all namespaces are watched.
     pub namespaces: Vec<String>,
-    /// Where health and metrics are served.
+    /// The listen address of the health and metrics endpoints.
     pub http_address: SocketAddr,
-    /// The name of this process, unique among the operators: its pod's.
+    /// The identity of this process in leader election, normally its pod's name. Must be unique.
     pub identity: String,
-    /// The namespace of this process, where the lease of the leader is.
+    /// The namespace that the operator runs in, which holds the leader Lease.
     pub own_namespace: String,
 }

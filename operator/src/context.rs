@@ -1,4 +1,4 @@
-//! Shell. What all looks at clusters share, and what is remembered of each cluster between two.
+//! Shell. The state that all reconciles share, and the state kept per cluster between reconciles.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +20,7 @@ use crate::infrastructure::Infrastructure;
 use crate::metrics::Metrics;
 use crate::watches::{Cluster, Watched};
 
-/// What reconciling needs.
+/// The clients, caches and metrics that all reconciles of one controller share.
 pub(crate) struct Context {
     pub(crate) client: Client,
     pub(crate) config: Config,
@@ -28,30 +28,30 @@ pub(crate) struct Context {
     pub(crate) infrastructure: Infrastructure,
     pub(crate) metrics: Arc<Metrics>,
     pub(crate) recorder: Recorder,
-    /// Takes clusters that are to be looked at, because their coordinator has news.
+    /// Queues a reconcile when a cluster's coordinator or hosts report a change.
     pub(crate) news: mpsc::Sender<ObjectRef<Cluster>>,
     pub(crate) memories: Mutex<BTreeMap<ClusterName, Memory>>,
 }
 
-/// What is remembered of a cluster. All of it is about the resource of one UID.
+/// The in-memory state of one KvCluster, identified by its UID.
 #[derive(Default)]
 pub(crate) struct Memory {
     pub(crate) uid: String,
-    /// The status as it was written last; what is watched may lag behind.
+    /// The status that was last written. The cache may lag behind it.
     pub(crate) told: Option<KvClusterStatus>,
-    /// Which change of the ring was told last to have ended: its epoch and duration, as no two of
-    /// them are alike in both.
+    /// The epoch and duration that identify the last rebalance whose completion event was
+    /// published.
     pub(crate) told_end: Option<(u64, u64)>,
     pub(crate) written: WrittenObjects,
-    /// While the cluster is not paused.
+    /// `None` while the cluster is paused.
     pub(crate) coordinator: Option<RunningCoordinator>,
     pub(crate) hosting: Option<Hosting>,
-    /// Looks that failed, since the last that did not.
+    /// The number of consecutive failed reconciles.
     pub(crate) failures: u32,
 }
 
 impl Memory {
-    /// The committed ring document, if a coordinator is running and knows one.
+    /// Returns the committed ring document, if a coordinator is running and has one.
     pub(crate) fn document(&self) -> Option<RingDocument> {
         let membership = self.coordinator.as_ref()?.coordinator.watch_membership();
         Some(membership.borrow().as_ref()?.document.clone())
@@ -59,8 +59,8 @@ impl Memory {
 }
 
 impl Context {
-    /// Takes what is remembered of the cluster, if that is not about an earlier resource of its
-    /// name. Nobody else looks at the cluster meanwhile.
+    /// Takes the cluster's state, discarding any left by an earlier KvCluster of the same name. The
+    /// controller never reconciles one cluster concurrently.
     pub(crate) fn recall(&self, cluster: &Cluster) -> Memory {
         let uid = cluster.uid().unwrap_or_default();
         let known = self.memories().remove(&name_of(cluster)).filter(|known| known.uid == uid);

@@ -1,4 +1,4 @@
-//! Shell. Has every cluster looked at when anything of it has changed.
+//! Shell. Runs the controllers, which reconcile a cluster whenever one of its objects changes.
 
 use std::fmt::Display;
 use std::sync::{Arc, Mutex};
@@ -24,18 +24,18 @@ use crate::obstacle::Obstacle;
 use crate::reconcile::reconcile;
 use crate::watches::{Cluster, Watched, api};
 
-/// Clusters that may wait to be looked at because their coordinator has news.
+/// Capacity of the queue of reconciles that coordinators and hosts have triggered.
 const MAX_NEWS: usize = 1_024;
-/// Changes that come within this time are looked at together.
+/// Changes within this window are handled by a single reconcile.
 const DEBOUNCE: Duration = Duration::from_millis(50);
-/// How many clusters are looked at at a time.
+/// Maximum number of concurrent reconciles per controller.
 const CONCURRENCY: u16 = 16;
-/// Pause after a failure: at first, and at most.
+/// The initial and the maximum delay after a failed reconcile.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(15));
 /// How often the backlog is compared with the clusters that exist.
 const BACKLOG_EVERY: Duration = Duration::from_secs(1);
 
-/// Reconciles the clusters of all namespaces that it shall care for, until it is time to finish.
+/// Reconciles the clusters of all watched namespaces until shutdown.
 pub(crate) async fn run(
     client: &Client,
     config: &Config,
@@ -55,7 +55,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Keeps the backlog up to date; never ends.
+/// Keeps the backlog up to date. Never returns.
 async fn track(clusters: &[Store<Cluster>], metrics: &Metrics) {
     loop {
         let all = clusters.iter().flat_map(Store::state);
@@ -65,7 +65,7 @@ async fn track(clusters: &[Store<Cluster>], metrics: &Metrics) {
     }
 }
 
-/// The controller of one namespace or all, and the cache of its clusters.
+/// Returns the cluster cache and the controller for one namespace, or for all namespaces.
 fn controller(
     client: &Client,
     config: &Config,
@@ -104,7 +104,7 @@ fn controller(
     (clusters, running)
 }
 
-#[expect(clippy::needless_pass_by_value, reason = "the controller passes it so")]
+#[expect(clippy::needless_pass_by_value, reason = "the controller requires this signature")]
 fn error_policy(cluster: Arc<Cluster>, _: &Obstacle, context: Arc<Context>) -> Action {
     let failures = context.memories().get(&name_of(&cluster)).map_or(1, |memory| memory.failures);
     let pause = BACKOFF.0.saturating_mul(1 << failures.saturating_sub(1).min(10));
@@ -124,7 +124,7 @@ fn settle<E: Display>(context: &Context, outcome: Outcome<E>) {
             "gone"
         }
         Err(controller::Error::ReconcilerFailed(error, cluster)) => {
-            tracing::warn!(%cluster, %error, "a cluster could not be brought to its form");
+            tracing::warn!(%cluster, %error, "reconcile failed");
             "failed"
         }
         Err(error) => {

@@ -1,4 +1,4 @@
-//! Shell. The coordinator of one cluster's ring: it runs for as long as the operator leads.
+//! Shell. Runs the coordinator of one cluster's ring while this operator is the leader.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,23 +14,23 @@ use crate::ring_store::ResourceRingStore;
 use crate::validate::ValidCluster;
 use crate::watches::Cluster;
 
-/// Time between two looks at the nodes while nothing moves.
+/// Interval between polls of the shards while no rebalance is in progress.
 const POLL_IDLE: Duration = Duration::from_secs(2);
-/// Progress is told at most so often, since each telling may write a status.
+/// Minimum interval between reconciles triggered by progress, since each may write the status.
 const TELL_EVERY: Duration = Duration::from_secs(1);
 
 type Settings = (ClusterId, crd::Rebalance, Secret);
 
-/// A coordinator that runs, and ends with this value.
+/// A running coordinator, which stops when this value is dropped.
 pub(crate) struct RunningCoordinator {
     pub(crate) coordinator: Coordinator,
-    /// What it was started with. With another one it has to be started anew.
+    /// The settings it was started with. Changing them requires a restart.
     settings: Settings,
     directory: watch::Sender<BTreeMap<String, ServerAddresses>>,
 }
 
 impl RunningCoordinator {
-    /// Starts it. Whenever it has news, it sends its cluster.
+    /// Starts the coordinator. Changes of its status trigger a reconcile of the cluster.
     pub(crate) async fn start(
         client: Client,
         cluster: &ValidCluster,
@@ -61,13 +61,13 @@ impl RunningCoordinator {
         Ok(Self { coordinator, settings: (cluster.id, spec.rebalance, token), directory })
     }
 
-    /// Whether it can go on with this specification and token.
+    /// Whether the coordinator can keep running with this spec and token.
     pub(crate) fn is_usable(&self, cluster: &ValidCluster, token: &Secret) -> bool {
         self.settings == (cluster.id, cluster.spec.rebalance, token.clone())
             && self.coordinator.status().state != ClusterState::Superseded
     }
 
-    /// Tells it where the servers are.
+    /// Updates the addresses of the shards.
     pub(crate) fn relocate(&self, addresses: BTreeMap<String, ServerAddresses>) {
         self.directory.send_if_modified(|known| {
             let changed = *known != addresses;
@@ -77,7 +77,8 @@ impl RunningCoordinator {
     }
 }
 
-/// Has the cluster looked at when there are news, at most so often; ends with their sender.
+/// Triggers a reconcile whenever `status` changes, rate-limited. Returns when either channel
+/// closes.
 pub(crate) async fn tell<T>(
     mut status: watch::Receiver<T>,
     every: Duration,

@@ -1,26 +1,26 @@
-//! Pure. Which operator leads, by the record in a Lease.
+//! Pure. Leader election among operators, based on a Lease.
 //!
-//! The clocks of machines need not agree. A record is abandoned once it has stayed the same for as
-//! long as its holder has promised to renew it, by the clock of whoever looks; the times that are
-//! written in it are for people, and for releases that go by them.
+//! Clocks need not be synchronized. A Lease expires once a candidate has seen it unchanged for its
+//! whole duration, measured by that candidate's own clock. The timestamps in the Lease are only for
+//! users, and for releases that rely on them.
 
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
 
-/// For so long a record holds that nobody renews.
+/// How long the Lease stays valid without being renewed.
 const DURATION_SECONDS: i32 = 15;
-/// A leader that could not renew its record for so long leads no more, well before another may.
+/// A leader steps down after failing to renew for this long, well before the Lease expires.
 const RENEW_WITHIN: Duration = Duration::from_secs(10);
 
-/// What one candidate knows. Times are those of its own clock, since any moment of the past.
+/// One candidate's view of the election. Times come from its own monotonic clock.
 #[derive(Clone, Debug)]
 pub(crate) struct Election {
     identity: String,
-    /// The record as it was last seen, and since when it has been that.
+    /// The last observed record, and when it was first observed.
     seen: Option<(LeaseSpec, Duration)>,
-    /// When the own record was written last.
+    /// When this candidate last renewed the Lease.
     renewed: Option<Duration>,
 }
 
@@ -29,8 +29,8 @@ impl Election {
         Self { identity: identity.to_owned(), seen: None, renewed: None }
     }
 
-    /// Looks at the record as it is now. What to write in its place, to lead or to go on leading;
-    /// `None` while it is somebody else's.
+    /// Observes the current record. Returns the record to write in order to acquire or renew the
+    /// Lease, or `None` while another candidate holds it.
     pub(crate) fn look(
         &mut self,
         record: &LeaseSpec,
@@ -60,12 +60,12 @@ impl Election {
         })
     }
 
-    /// The own record is written, by a request that was sent then.
+    /// Records that the Lease was acquired or renewed by a request sent at `sent`.
     pub(crate) fn won(&mut self, sent: Duration) {
         self.renewed = Some(sent);
     }
 
-    /// Whether this one leads.
+    /// Whether this candidate is the leader.
     pub(crate) fn leads(&self, now: Duration) -> bool {
         self.renewed.is_some_and(|renewed| now.saturating_sub(renewed) < RENEW_WITHIN)
     }
@@ -85,7 +85,7 @@ mod tests {
         MicroTime(Timestamp::from_second(second).unwrap())
     }
 
-    /// The record of `other`, renewed at that time by its clock.
+    /// The record of the candidate `other`, renewed at this time by its own clock.
     fn others(renewed: i64) -> LeaseSpec {
         let mut other = Election::new("other");
         other.look(&LeaseSpec::default(), s(0), &wall(renewed)).unwrap()
@@ -95,7 +95,7 @@ mod tests {
     fn a_free_lease_is_taken_at_once_and_renewed() {
         let mut own = Election::new("own");
         let record = own.look(&LeaseSpec::default(), s(5), &wall(100)).unwrap();
-        assert!(!own.leads(s(5)), "it is not written yet");
+        assert!(!own.leads(s(5)), "the record has not been written yet");
         own.won(s(5));
         assert!(own.leads(s(14)) && !own.leads(s(15)));
         let renewed = own.look(&record, s(14), &wall(109)).unwrap();
@@ -104,8 +104,8 @@ mod tests {
             (&Some(wall(100)), &Some(wall(109)))
         );
         assert_eq!(renewed.lease_transitions, Some(1));
-        // Who starts again under its name goes on at once, and so does anybody once it is released,
-        // in whichever way.
+        // A holder that restarts under the same identity continues at once. Any candidate can
+        // acquire a released Lease, whether its holder is absent or empty.
         for (holder, next, transitions) in
             [(Some("own"), "own", 1), (None, "x", 2), (Some(""), "x", 2)]
         {
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_record_that_stays_as_it_is_is_abandoned_whatever_its_clock_says() {
+    fn only_an_unchanged_lease_expires_regardless_of_its_timestamps() {
         for clock in [0, 1_000, i64::from(u32::MAX)] {
             let mut own = Election::new("own");
             for renewal in 0..10 {
@@ -131,15 +131,15 @@ mod tests {
         }
     }
 
-    /// Two candidates whose requests take as long as they may, the leader cut off at some moment:
-    /// it has stopped before the other one begins, and stays so.
+    /// However late the second candidate's responses arrive, a partitioned leader steps down before
+    /// it is replaced, and does not become the leader again.
     #[test]
-    fn a_leader_that_is_cut_off_stops_before_another_one_leads() {
+    fn a_partitioned_leader_steps_down_before_it_is_replaced() {
         for cut in 0..10 {
             let (mut old, mut new) = (Election::new("old"), Election::new("new"));
             let record = old.look(&LeaseSpec::default(), s(0), &wall(0)).unwrap();
             old.won(s(0));
-            // The answer to the other one comes late, so it has seen the record later than it was.
+            // The response is delayed, so the new candidate first observes the record late.
             assert_eq!(new.look(&record, s(cut), &wall(0)), None);
             let mut moments = (cut..).map(s);
             let taken = moments.find_map(|now| Some((now, new.look(&record, now, &wall(0))?)));

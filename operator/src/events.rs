@@ -1,4 +1,4 @@
-//! Pure. What a person would ask about, as events of the resource.
+//! Pure. Builds the Kubernetes events that the operator publishes on a KvCluster.
 
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
@@ -12,10 +12,10 @@ use crate::facts::Facts;
 use crate::plan::{Plan, Replacement, Step};
 use crate::validate::ValidCluster;
 
-/// The longest note of an event, in characters.
+/// Maximum length of an event's note, in characters.
 const MAX_NOTE: usize = 1_000;
 
-/// Something that happened as it should. Like events with one action are told as one.
+/// Builds a Normal event. Events with the same reason and action are aggregated into a series.
 pub(crate) fn normal(reason: &str, action: impl Into<String>, note: &str) -> Event {
     Event {
         type_: EventType::Normal,
@@ -26,53 +26,55 @@ pub(crate) fn normal(reason: &str, action: impl Into<String>, note: &str) -> Eve
     }
 }
 
-/// Something that somebody should look at. Events that are told as one keep the first note, which
-/// may name another pod; so here the action differs with the note.
+/// Builds a Warning event. A series keeps its first note, which may name a different pod, so the
+/// action includes a hash of the note.
 pub(crate) fn warning(reason: &str, action: &str, note: &str) -> Event {
     let of_note = BuildHasherDefault::<DefaultHasher>::new().hash_one(note) as u32;
     let action = format!("{action}/{of_note:08x}");
     Event { type_: EventType::Warning, ..normal(reason, action, note) }
 }
 
-/// What there is to tell of a step that was taken.
+/// Returns the event for a completed step, if it has one.
 pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> {
     let (server, reason, action, note) = match step {
         Step::Unmark { .. } | Step::OwnClaim { .. } => return None,
         Step::MarkRetired { server, .. } => {
-            let note = format!("{server} owns nothing any more and leaves");
+            let note = format!("shard {server} holds no data and is being removed");
             (server, "ServerRetired", "ScaleDown", note)
         }
         Step::GrowClaim { server, .. } => {
-            let note = format!("the volume of {server} grows to {}", cluster.spec.storage.size);
+            let note = format!("expanding the volume of {server} to {}", cluster.spec.storage.size);
             (server, "VolumeGrows", "GrowVolume", note)
         }
         Step::DeleteClaim { server, .. } => {
-            let note = format!("the volume of {server}, which owns nothing, is deleted");
+            let note = format!("deleted the PVC of removed shard {server}, which holds no data");
             (server, "VolumeDeleted", "ScaleDown", note)
         }
         Step::GiveUpClaim { claim, cause, .. } => {
             let note = format!(
-                "deleted the claim {}, because {cause}; the other replicas fill a new volume",
+                "deleted PVC {} because {cause}; its replicas will be rebuilt on a new volume",
                 claim.name
             );
             return Some(warning("VolumeGivenUp", "Heal", &note));
         }
         Step::ReplacePod { server, why, .. } => {
-            let present = "is replaced by one of the present specification";
+            let present = "to apply the current spec";
             let (action, note) = match why {
-                Replacement::Outdated => ("Roll", format!("{server} {present}")),
-                Replacement::Broken => ("Roll", format!("{server}, which did not run, {present}")),
+                Replacement::Outdated => ("Roll", format!("restarting pod {server} {present}")),
+                Replacement::Broken => {
+                    ("Roll", format!("restarting failing pod {server} {present}"))
+                }
                 Replacement::VolumeGoes | Replacement::Stranded => {
-                    ("Heal", format!("{server} is replaced by one with a new volume"))
+                    ("Heal", format!("recreating pod {server} with a new volume"))
                 }
                 Replacement::Crowded(_) => {
-                    ("Spread", format!("{server} is restarted, to go to a machine of its own"))
+                    ("Spread", format!("restarting pod {server} to move it to a better node"))
                 }
             };
             (server, "PodReplaced", action, note)
         }
     };
-    // With their pods, so that the events of two servers are not told as one.
+    // Referencing the pod keeps the events of different pods from being aggregated.
     let pod = ObjectReference {
         api_version: Some("v1".to_owned()),
         kind: Some("Pod".to_owned()),
@@ -83,10 +85,10 @@ pub(crate) fn of_step(step: &Step<'_>, cluster: &ValidCluster) -> Option<Event> 
     Some(Event { secondary: Some(pod), ..normal(reason, action, &note) })
 }
 
-/// A warning if a new specification lowers the replication factor, or omits it.
+/// Returns a warning if a new spec lowers or omits the replication factor.
 pub(crate) fn of_copies(cluster: &ValidCluster, before: &KvClusterStatus) -> Option<Event> {
     if cluster.spec.copies.is_none() && cluster.copies > 1 {
-        let note = "spec.copies is absent, so the cluster keeps three replicas of each shard; set \
+        let note = "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
                     it to 3, or to 1 to delete two of them";
         let is_new = before.observed_generation != cluster.generation;
         return is_new.then(|| warning("ReplicationFactorKept", "Replicate", note));
@@ -96,26 +98,30 @@ pub(crate) fn of_copies(cluster: &ValidCluster, before: &KvClusterStatus) -> Opt
     is_lowered.then(|| warning("ReplicationFactorLowered", "Replicate", note))
 }
 
-/// A warning for each shard that is about to continue from its last replica.
+/// Returns a warning for each shard that is about to continue from its last replica.
 pub(crate) fn of_last_replicas(facts: &Facts, accepted: &[AcceptedLoss]) -> Vec<Event> {
     let events = accepted.iter().filter_map(|AcceptedLoss { server, incarnation }| {
         let (last, loss) = facts.copies.groups.get(server)?.loss.as_ref()?;
-        let note = format!("{server} goes on from its last replica, on {last}");
+        let note = format!("shard {server} continues from its last replica, on {last}");
         (loss == incarnation).then(|| warning("LossAccepted", "Accept", &note))
     });
     events.collect()
 }
 
-/// An event if the StatefulSet was written with a different number of pods.
+/// Returns an event if the StatefulSet was written with a different number of pods.
 pub(crate) fn of_scaling(facts: &Facts, plan: &Plan<'_>, is_written: bool) -> Option<Event> {
     let (from, to) = (facts.stateful_set.as_ref()?.replicas, plan.pods);
     (is_written && from != to).then(|| {
-        normal("PodsScaled", format!("Pods{from}To{to}"), &format!("{from} to {to} server pods"))
+        normal(
+            "PodsScaled",
+            format!("Pods{from}To{to}"),
+            &format!("scaled from {from} to {to} storage pods"),
+        )
     })
 }
 
-/// What has happened between two statuses; `ended` is the change of the ring that has ended in
-/// between. A short one stands in neither of them.
+/// Returns the events for the change from one status to the next. `ended` is the rebalance that
+/// finished in between; a short one appears in neither status.
 pub(crate) fn between(
     before: &KvClusterStatus,
     after: &KvClusterStatus,
@@ -136,7 +142,7 @@ pub(crate) fn between(
     match changed(ConditionType::Degraded) {
         Some((_, true, new)) => {
             let action = match &*new.reason {
-                // These have the events of Available and Spread.
+                // The Available and Spread conditions already publish events for these.
                 reason::SERVERS_UNAVAILABLE
                 | reason::ROUTERS_UNAVAILABLE
                 | reason::SHARED_MACHINE => None,
@@ -148,7 +154,7 @@ pub(crate) fn between(
             events.extend(action.map(|action| warning(&new.reason, action, &new.message)));
         }
         Some((true, false, _)) => {
-            events.push(normal("Recovered", "Reconcile", "no longer degraded"));
+            events.push(normal("Recovered", "Reconcile", "the cluster is no longer degraded"));
         }
         _ => {}
     }
@@ -158,21 +164,21 @@ pub(crate) fn between(
     let announced = after.volume_replacements.iter();
     events.extend(announced.filter(|it| !before.volume_replacements.contains(it)).map(|it| {
         let note = format!(
-            "the claim {} will be deleted at {} ({}); to prevent that, set \
+            "PVC {} will be deleted at {} ({}); to prevent this, set \
              spec.pvcRetentionPolicy.whenReplaced to Retain",
             it.claim, it.time.0, it.reason
         );
         warning("VolumeReplacementScheduled", "Heal", &note)
     }));
     events.extend(leader_changes(before, after).map(|(server, from, to)| {
-        let note = format!("{server} is led by its copy on {to} now, not by that on {from}");
+        let note = format!("the leader of shard {server} moved from pod {from} to pod {to}");
         normal("LeaderChanged", format!("Lead/{server}/{to}"), &note)
     }));
     events.extend(of_ring(before.rebalance.as_ref(), after.rebalance.as_ref(), ended));
     events
 }
 
-/// The servers that have another leader, each with the pods of the old and the new one.
+/// Returns each shard whose leader has changed, with the pods of the old and the new leader.
 pub(crate) fn leader_changes<'a>(
     before: &'a KvClusterStatus,
     after: &'a KvClusterStatus,
@@ -190,7 +196,7 @@ fn of_ring(
 ) -> Vec<Event> {
     let event = |reason, change: &RebalanceStatus, more: &str| {
         let RebalanceStatus { from, to, .. } = change;
-        normal(reason, format!("Scale{from}To{to}"), &format!("{from} to {to} servers{more}"))
+        normal(reason, format!("Scale{from}To{to}"), &format!("{from} to {to} shards{more}"))
     };
     let (started, finished) = ("RebalanceStarted", "RebalanceFinished");
     let mut events = Vec::new();

@@ -1,4 +1,4 @@
-//! Pure. What the operator has seen of one cluster: pods, volume claims, the StatefulSet.
+//! Pure. The observed state of one cluster: its pods, PVCs, StatefulSet, nodes and replicas.
 
 mod copies;
 mod machines;
@@ -18,59 +18,59 @@ pub(crate) use self::machines::{Health, MachineFacts, ZONE};
 pub(crate) use self::volumes::{Cause, VolumeDecision, VolumeFacts, Withheld};
 use crate::quantity::bytes;
 
-/// On the claim of a server that retired: `<incarnation>`; `unused` if it never joined. Other
-/// claims are deleted only by the rule in [`crate::healing`].
+/// The annotation on the PVC of a retired shard. Its value is the shard's incarnation, or `unused`
+/// if the shard never joined. Other PVCs are deleted only by the rule in [`crate::healing`].
 pub(crate) const RETIRED: &str = "ringkv.dev/retired";
 
-/// A server that is killed comes back; one that ends so often does not by itself.
+/// The number of restarts from which a container counts as crash-looping.
 const CRASHES_TOLERATED: i32 = 2;
 
-/// Exit codes that say nothing about the program: a reboot, or an orderly stop of its node.
+/// Exit codes that indicate a node reboot or shutdown rather than a crash.
 const STOPPED_FROM_OUTSIDE: [i32; 3] = [0, 137, 255];
-/// The finalizer that Kubernetes removes from a claim when no pod uses it.
+/// The finalizer that Kubernetes removes from a PVC once no pod uses it.
 const PVC_PROTECTION: &str = "kubernetes.io/pvc-protection";
 
 const REVISION_LABEL: &str = "controller-revision-hash";
 
-/// What is there of one cluster, the custom resource aside.
+/// The observed state of one cluster, apart from the KvCluster itself.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Facts {
     pub(crate) stateful_set: Option<SetFacts>,
-    /// Server pods by name.
+    /// Storage pods by name.
     pub(crate) pods: BTreeMap<String, PodFacts>,
-    /// Volume claims by the name of the server.
+    /// PVCs by pod name.
     pub(crate) claims: BTreeMap<String, ClaimFacts>,
-    /// Routers that answer clients.
+    /// The number of available routers.
     pub(crate) routers_available: i32,
     /// Whether the routers' Deployment has finished its rollout.
     pub(crate) are_routers_current: bool,
-    /// Those of all servers and routers, also of pods that end.
+    /// The images of all storage pods and routers, including terminating ones.
     pub(crate) images: BTreeSet<String>,
-    /// The nodes of Kubernetes by name, where the operator may see them.
+    /// Nodes by name. Empty if the operator may not read them.
     pub(crate) machines: Arc<BTreeMap<String, MachineFacts>>,
-    /// The PersistentVolumes by the name of the server, where the operator may see them.
+    /// PersistentVolumes by pod name. Empty if the operator may not read them.
     pub(crate) volumes: BTreeMap<String, VolumeFacts>,
-    /// Whether `machines` and `volumes` may be outdated or incomplete because a watch is failing.
-    /// They are then no reason to move a pod or to delete a PVC.
+    /// Whether the nodes and volumes may be outdated or incomplete because a watch is failing. They
+    /// must not be used to move a pod or to delete a PVC then.
     pub(crate) is_infrastructure_stale: bool,
-    /// The nodes that were found to have room for another server pod.
+    /// The nodes that were found to have room for another storage pod.
     pub(crate) nodes_with_room: BTreeSet<String>,
-    /// What the pods say themselves.
+    /// The state of the replicas, as the storage pods report it.
     pub(crate) copies: CopyFacts,
 }
 
-/// The StatefulSet of the servers.
+/// The observed state of the StatefulSet.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct SetFacts {
     pub(crate) resource_version: Option<String>,
     pub(crate) replicas: i32,
-    /// The revision of the present template, once the StatefulSet controller has seen it.
+    /// The revision of the current pod template, once the StatefulSet controller has observed it.
     pub(crate) update_revision: Option<String>,
-    /// What its claim template asks for; it cannot be changed.
+    /// The size in the PVC template, which is immutable.
     pub(crate) claim_size: Option<String>,
 }
 
-/// The pod of a server.
+/// The observed state of a storage pod.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct PodFacts {
     pub(crate) uid: String,
@@ -78,43 +78,43 @@ pub(crate) struct PodFacts {
     pub(crate) is_ready: bool,
     pub(crate) is_terminating: bool,
     pub(crate) address: Option<String>,
-    /// Whether its process runs at this moment.
+    /// Whether the storage container is running.
     pub(crate) is_running: bool,
-    /// Whether its process has read what its volume holds: from then on it answers probes.
+    /// Whether the startup probe has passed, which means that recovery has finished.
     pub(crate) is_started: bool,
-    /// Why it does not run: not scheduled, no image, crashes.
+    /// Why the pod cannot run: it is unschedulable, cannot pull its image, or keeps crashing.
     pub(crate) trouble: Option<String>,
     pub(crate) machine: Option<String>,
-    /// Where Kubernetes labels pods with it.
+    /// The pod's zone, if Kubernetes labels pods with it.
     pub(crate) zone: Option<String>,
 }
 
-/// The volume claim of a server.
+/// The observed state of a storage pod's PVC.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct ClaimFacts {
     pub(crate) name: String,
     pub(crate) uid: String,
     pub(crate) resource_version: String,
     pub(crate) is_terminating: bool,
-    /// Whether it ever had a volume.
+    /// Whether it has ever been bound to a volume.
     pub(crate) is_bound: bool,
-    /// The incarnation that retired on it.
+    /// The value of the [`RETIRED`] annotation.
     pub(crate) retired: Option<String>,
-    /// The size that is asked for.
+    /// The requested size.
     pub(crate) size: String,
-    /// The size that its volume has.
+    /// The actual size of its volume.
     pub(crate) capacity: String,
-    /// Why the volume does not get the size that was asked for last, by its driver.
+    /// The storage driver's error for the last expansion, if that failed.
     pub(crate) resize_error: Option<String>,
-    /// The cluster whose volume it is.
+    /// The ID of the cluster that it was created for.
     pub(crate) cluster_id: Option<String>,
     /// The name of its PersistentVolume.
     pub(crate) volume: Option<String>,
-    /// Whether Kubernetes reports that this PersistentVolume no longer exists.
+    /// Whether Kubernetes reports that its PersistentVolume no longer exists.
     pub(crate) is_lost: bool,
-    /// The finalizers of other controllers, which hold up its deletion.
+    /// The finalizers of other controllers, which delay its deletion.
     pub(crate) finalizers: Vec<String>,
-    /// The UIDs of those with whom it goes.
+    /// The UIDs of its owners.
     pub(crate) owners: Vec<String>,
 }
 
@@ -140,7 +140,7 @@ impl PodFacts {
         let mut conditions = status.conditions.iter().flatten();
         let is_ready = conditions.any(|one| one.type_ == "Ready" && one.status == "True");
         let has_ended = matches!(status.phase.as_deref(), Some("Failed" | "Succeeded"));
-        // A sidecar says nothing about the server.
+        // Ignore sidecars.
         let mut containers = status.container_statuses.iter().flatten();
         let server = containers.find(|one| one.name == Component::Node.as_str());
         let runs = |one: &ContainerStatus| one.state.as_ref()?.running.as_ref().map(drop);
@@ -159,7 +159,7 @@ impl PodFacts {
     }
 }
 
-/// Whether all pods of the Deployment's present template have been available. That stays true when
+/// Whether all pods of the Deployment's current template have become available. This stays true if
 /// one of them fails later.
 pub(crate) fn is_rolled_out(deployment: &Deployment) -> bool {
     let (Some(spec), Some(status)) = (&deployment.spec, &deployment.status) else { return false };
@@ -170,7 +170,7 @@ pub(crate) fn is_rolled_out(deployment: &Deployment) -> bool {
         && conditions.any(|one| one.reason.as_deref() == Some("NewReplicaSetAvailable"))
 }
 
-/// What keeps a pod from running, in the words of scheduler or kubelet; not what passes by itself.
+/// Returns why a pod cannot run, as the scheduler or kubelet reports it. Ignores transient states.
 fn trouble(status: &PodStatus) -> Option<String> {
     let unscheduled = status.conditions.iter().flatten().find(|one| {
         one.type_ == "PodScheduled"
@@ -179,7 +179,7 @@ fn trouble(status: &PodStatus) -> Option<String> {
     });
     if let Some(condition) = unscheduled {
         let why = condition.message.as_deref().unwrap_or("no reason given");
-        return Some(format!("it is not scheduled: {why}"));
+        return Some(format!("it cannot be scheduled: {why}"));
     }
     status.container_statuses.iter().flatten().find_map(container_trouble)
 }
@@ -195,9 +195,7 @@ fn container_trouble(container: &ContainerStatus) -> Option<String> {
     });
     if let Some(ended) = crash.filter(|_| container.restart_count >= CRASHES_TOLERATED) {
         let code = ended.exit_code;
-        return Some(format!(
-            "it keeps ending, with code {code}; kubectl logs --previous says why"
-        ));
+        return Some(format!("it keeps exiting with code {code}; see kubectl logs --previous"));
     }
     let waiting = waiting?;
     let reason = waiting.reason.as_deref().filter(|reason| {
@@ -249,26 +247,25 @@ fn resize_error(claim: &PersistentVolumeClaim) -> Option<String> {
 }
 
 impl Facts {
-    /// The servers with a volume that stays.
+    /// The names of the pods whose PVC is bound and not terminating.
     pub(crate) fn with_volume(&self) -> impl Iterator<Item = &String> {
         let stays = |claim: &ClaimFacts| claim.is_bound && !claim.is_terminating;
         self.claims.iter().filter(move |(_, claim)| stays(claim)).map(|(server, _)| server)
     }
 
-    /// Whether a server is on its way to where it can answer: its pod is new, or its process reads
-    /// what its volume holds. One that does not get to run is on no way.
+    /// Whether any pod is new or still recovering its data. A pod that cannot run does not count.
     pub(crate) fn is_any_starting(&self) -> bool {
         self.pods.values().any(|pod| {
             !pod.is_ready && !pod.is_started && (pod.is_running || pod.trouble.is_none())
         })
     }
 
-    /// The server pods that are being deleted.
+    /// The names of the terminating storage pods.
     pub(crate) fn ending(&self) -> impl Iterator<Item = &str> {
         self.pods.iter().filter(|(_, pod)| pod.is_terminating).map(|(name, _)| name.as_str())
     }
 
-    /// Whether time, or a machine that is added, may make something due for copies.
+    /// Whether replica placement may have work to do once a timer expires or a node is added.
     pub(crate) fn wait_for_copies(&self) -> bool {
         let is_any_silent =
             self.with_volume().any(|it| self.is_silent(it) && self.pods.contains_key(it));
@@ -279,26 +276,26 @@ impl Facts {
                 || !self.crowded().is_empty())
     }
 
-    /// Whether a server pod does not answer the operator, or does not exist.
+    /// Whether a storage pod does not respond to the operator, or does not exist.
     pub(crate) fn is_silent(&self, pod: &str) -> bool {
         !self.copies.answering.contains_key(pod)
     }
 
-    /// The size of the largest volume, as its claim has it.
+    /// The capacity of the largest volume, as its PVC reports it.
     pub(crate) fn largest_volume(&self) -> Option<&str> {
         let sizes = self.claims.values().filter(|one| !one.is_terminating);
         let sizes = sizes.filter_map(|one| Some((bytes(&one.capacity)?, &*one.capacity)));
         sizes.max().map(|(_, size)| size)
     }
 
-    /// Whether the server of every volume has an address. Without a ring document nothing may be
-    /// concluded before: any volume may have the latest, and any may have data.
+    /// Whether the pod of every volume has an address. Without a ring document, nothing may be
+    /// decided until then: any volume may hold data, or the latest ring document.
     pub(crate) fn all_volumes_answer(&self) -> bool {
         let has_address = |server| self.pods.get(server).is_some_and(|pod| pod.address.is_some());
         self.with_volume().all(has_address)
     }
 
-    /// Where each server is reached whose pod has an address.
+    /// The listen addresses of each storage pod that has an IP address.
     pub(crate) fn addresses(&self) -> BTreeMap<String, ServerAddresses> {
         let reached = self.pods.iter().filter_map(|(name, pod)| {
             let ip = pod.address.as_ref()?;

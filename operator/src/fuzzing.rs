@@ -1,5 +1,4 @@
-//! Pure. What holds of any resource that an API server may store. The fuzz targets ask it; a breach
-//! is a panic.
+//! Pure. The fuzz target for KvCluster resources. It panics if an invariant is violated.
 
 use crd::KvCluster;
 use handoff::ClusterId;
@@ -10,8 +9,7 @@ use crate::validate::validate;
 
 const IMAGE: &str = "ringkv";
 
-/// A resource as JSON: it is refused with a reason, or its objects can be built, the same ones each
-/// time.
+/// Checks that a KvCluster in JSON is either rejected with a reason, or builds deterministically.
 pub fn cluster(json: &[u8]) {
     let Ok(cluster) = serde_json::from_slice::<KvCluster>(json) else { return };
     let valid = match validate(&cluster, ClusterId(1), IMAGE) {

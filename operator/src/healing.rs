@@ -1,6 +1,6 @@
-//! Pure. The rule for deleting a volume claim whose data other replicas have.
+//! Pure. Decides when to delete a PVC whose data the other replicas have.
 //!
-//! [`Healer::decide`] is the only place that decides it. ADR 22 gives the reasons.
+//! [`Healer::decide`] is the only place that makes this decision. ADR 22 gives the reasons.
 
 mod evidence;
 #[cfg(test)]
@@ -20,52 +20,51 @@ use crate::view::View;
 
 /// An election that takes longer counts as a loss of quorum.
 const MAX_FAILOVER: Duration = Duration::from_secs(10);
-/// Replicas that are behind for a shorter time are not reported. They are for a moment whenever
-/// their shard changes its leader or its members.
+/// Shorter replica lag is not reported, because it follows every leader or membership change.
 const MAX_BRIEF_LAG: Duration = Duration::from_secs(5);
-/// After a longer time between two observations nobody knows what happened, and timers restart.
+/// The timers restart after a longer gap between observations, since anything may have happened.
 const MAX_GAP: Duration = Duration::from_secs(30);
 
-/// The timers of one cluster. They are not stored, so a new operator starts them again.
+/// The replacement timers of one cluster. They live in memory, so an operator restart resets them.
 #[derive(Debug, Default)]
 pub(crate) struct Healer {
     quorum: Quorum,
-    /// While some replica is not complete: until when that is not reported.
+    /// While a replica is out of sync: the time until which that is not reported.
     lag_hidden_until: Option<Duration>,
-    /// By server pod.
+    /// The running timers, by pod name.
     countdowns: BTreeMap<String, Countdown>,
     /// The time of the last observation, by a monotonic clock.
     now: Duration,
-    /// Each pod that was replaced to move it, with the nodes or zones that were free then. If the
-    /// scheduler chose none of them, trying again would not help.
+    /// Each pod that was restarted in order to move it, with the nodes or zones that were free
+    /// then. If the scheduler chose none of them, trying again would not help.
     pub(crate) moved: BTreeSet<(String, String)>,
     attempt: Option<Attempt>,
 }
 
-/// A move by deleting a PVC, whose deletion has not been observed yet. It is stored like the moves
-/// that have happened, but does not prevent a retry for the same PVC.
+/// A move that deletes a PVC, while the deletion has not been observed yet. It is persisted like a
+/// completed move, but does not prevent a retry for the same PVC.
 #[derive(Debug)]
 struct Attempt {
     claim_uid: String,
     moves: Vec<(String, String)>,
 }
 
-/// Whether every shard of the ring has a leader that serves.
+/// Whether every shard of the ring has a serving leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Quorum {
     #[default]
     Present,
-    /// Since this time an election is under way, or a new coordinator has not heard the shards yet.
+    /// Since this time, an election is in progress or a new coordinator has yet to poll the shards.
     Unsettled(Duration),
     Lost,
 }
 
 #[derive(Clone, Debug)]
 struct Countdown {
-    /// What it is about. It restarts when any of this changes.
+    /// The timer restarts when any of this changes.
     subject: Subject,
     started: Duration,
-    /// When it ends by the wall clock, for people.
+    /// The wall-clock deadline, as announced to users.
     announced: Time,
 }
 
@@ -96,8 +95,9 @@ impl Healer {
         moves.into_iter().map(|(pod, place)| format!("{pod}/{place}")).collect()
     }
 
-    /// Advances the timers, and decides about each volume that has a cause to be replaced.
-    /// `announced` is what the stored status says; `now` is monotonic and `wall` the time of day.
+    /// Advances the timers, and decides about each volume that has a cause for replacement.
+    /// `announced` comes from the stored status; `now` is monotonic time and `wall` wall-clock
+    /// time.
     pub(crate) fn observe(
         &mut self,
         view: &View<'_>,
@@ -143,10 +143,10 @@ impl Healer {
         decisions
     }
 
-    /// Decides whether the claim of a server pod is deleted, given positive evidence against it.
+    /// Decides whether to delete a storage pod's PVC, given positive evidence against it.
     ///
-    /// Keeping a claim discards its countdown. So everything that is checked before the countdown
-    /// has held for the whole of `replaceAfterSeconds` when a claim is deleted.
+    /// Keeping a PVC discards its timer. So when a PVC is deleted, every condition that is checked
+    /// before the timer has held for the whole of `replaceAfterSeconds`.
     fn decide(
         &self,
         view: &View<'_>,
@@ -167,7 +167,7 @@ impl Healer {
             return VolumeDecision::Keep(cause, Withheld::NoQuorum);
         }
         let needs_destination = match cause {
-            // There is nothing left to keep, and no autoscaler adds a node for the old claim.
+            // No data is left to keep, and no autoscaler would add a node for the old PVC.
             Cause::VolumeLost => false,
             Cause::NodeGone => {
                 !view.facts.volumes.get(server).is_some_and(VolumeFacts::is_node_bound)
@@ -178,7 +178,7 @@ impl Healer {
             return VolumeDecision::Keep(cause, Withheld::NoDestination);
         }
         let is_due = is_announced && self.now >= countdown.started + countdown.subject.length;
-        // A healthy volume waits for the best moment.
+        // A healthy volume is replaced only while the whole cluster is stable.
         let is_safe = self.quorum == Quorum::Present
             && view.outlives(server)
             && (!cause.is_separation() || view.facts.copies.are_settled() && view.is_quiet());
@@ -188,18 +188,18 @@ impl Healer {
         }
     }
 
-    /// The pod whose healthy volume is going to be replaced. Its replicas move elsewhere meanwhile.
+    /// The pod whose healthy volume is about to be replaced. Its replicas move elsewhere meanwhile.
     pub(crate) fn separating(&self) -> Option<&str> {
         let mut countdowns = self.countdowns.iter();
         countdowns.find(|(_, it)| it.subject.is_separation).map(|(server, _)| server.as_str())
     }
 
-    /// Whether the state of the shards is about to settle, so that it is not worth reporting.
+    /// Whether the shards are in a transient state that is not worth reporting.
     pub(crate) fn is_unsettled(&self) -> bool {
         matches!(self.quorum, Quorum::Unsettled(_)) || self.lag_hidden_until > Some(self.now)
     }
 
-    /// The countdown that runs for a claim, or a new one.
+    /// Returns the running timer of a PVC, or a new one.
     fn countdown(
         &self,
         view: &View<'_>,
@@ -215,7 +215,7 @@ impl Healer {
         running.unwrap_or(Countdown { subject, started: self.now, announced })
     }
 
-    /// Counts the attempt as a move once its PVC is deleted, and drops it if it was called off.
+    /// Counts the attempt as a move once its PVC is deleted, or drops it if it was canceled.
     fn settle_attempt(&mut self, view: &View<'_>) {
         let Some(attempt) = self.attempt.take() else { return };
         let mut claims = view.facts.claims.values();
@@ -226,7 +226,7 @@ impl Healer {
         }
     }
 
-    /// Forgets the moves that have succeeded, and those to places that no longer exist.
+    /// Forgets moves that have succeeded, and moves to nodes or zones that no longer exist.
     fn forget_moves(&mut self, view: &View<'_>) {
         let facts = view.facts;
         let is_apart = facts.are_all_placed() && facts.crowded().is_empty();
@@ -239,7 +239,7 @@ impl Healer {
             let is_zone = || facts.machines.values().any(|it| it.labels.get(ZONE) == Some(place));
             let may_exist =
                 facts.lacks_infrastructure() || facts.machines.contains_key(place) || is_zone();
-            // Replicas are spread only for the moment while they have left the pod that moves.
+            // While the moving pod is vacated, the replicas are spread only temporarily.
             let is_vacated = view.cluster.copies > 1
                 && view.is_wanted(pod)
                 && !facts.copies.groups.values().any(|group| group.wanted.contains(pod));

@@ -1,4 +1,4 @@
-//! Shell. The server pods of one cluster as hosts of copies: listened to, and given orders.
+//! Shell. Watches the storage pods of one cluster as hosts of replicas, and sends them commands.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -22,25 +22,26 @@ use crate::planner::Planner;
 use crate::validate::ValidCluster;
 use crate::watches::Cluster;
 
-/// How long a look waits for a host.
+/// How long a reconcile waits for a host.
 const MAX_WAIT: Duration = Duration::from_secs(2);
-/// News of hosts cause a look at most so often.
+/// Minimum interval between reconciles triggered by hosts.
 const TELL_EVERY: Duration = Duration::from_millis(250);
-/// How a host says that its volume is in the way.
+/// The HTTP status with which a host rejects a command because of its volume.
 const INSUFFICIENT_STORAGE: u16 = 507;
 
-/// See the module.
+/// The connections to one cluster's hosts, and the planning state that depends on their reports.
 pub(crate) struct Hosting {
     pub(crate) planner: Planner,
     pub(crate) capacity: Capacity,
-    /// What it was started with. With another one it has to be started anew.
+    /// The settings it was started with. Changing them requires a restart.
     settings: (ClusterId, Secret),
     watch: HostWatch,
     client: NodeClient,
 }
 
 impl Hosting {
-    /// Asks all pods once. Whenever any has news, it sends its cluster.
+    /// Starts watching the pods and waits for their first reports. Later changes trigger
+    /// reconciles.
     pub(crate) async fn start(
         cluster: &ValidCluster,
         status: &KvClusterStatus,
@@ -51,7 +52,7 @@ impl Hosting {
         let (mut watch, pods) = (HostWatch::new(cluster.id, Some(token)), pods(facts));
         watch.follow(&pods);
         let mut said = watch.subscribe();
-        // Whoever takes longer counts as silent until it answers.
+        // A pod that takes longer counts as unreachable until it responds.
         let _ = timeout(MAX_WAIT, said.wait_for(|said| said.0.len() == pods.len())).await.is_ok();
         let object = ObjectRef::new(&cluster.name).within(&cluster.namespace);
         tokio::spawn(tell(said, TELL_EVERY, object, news));
@@ -65,14 +66,14 @@ impl Hosting {
         self.settings == (cluster.id, token.clone())
     }
 
-    /// Takes what the pods have said so far.
+    /// Updates the set of watched pods, and passes their latest reports to the planner.
     pub(crate) fn look(&mut self, facts: &Facts, document: Option<&RingDocument>) {
         self.watch.follow(&pods(facts));
         let hosts = self.watch.subscribe().borrow().clone();
         self.planner.observe_hosts(hosts, facts, document, since_boot());
     }
 
-    /// Sends these commands, and returns whether there were any. One that fails is planned again.
+    /// Sends the commands, and returns whether there were any. A failed command is planned again.
     /// `lacks_access` means that the Role or NetworkPolicy that a host needs was not applied.
     pub(crate) async fn send(
         &mut self,
@@ -80,18 +81,18 @@ impl Hosting {
         mut orders: Vec<HostOrder>,
         lacks_access: bool,
     ) -> bool {
-        // Without them, a pod with an unreplicated shard must not become a host.
+        // Without that access, a pod with an unreplicated shard must not become a host.
         orders.retain(|order| !lacks_access || !matches!(order.seen, Some((_, None))));
         let (pods, client) = (&pods(facts), &self.client);
         let refusals = orders.iter().map(|order| async move {
             let HostOrder { host, server, task, .. } = order;
             match client.order(&pods.get(host)?.to_string(), order).await {
                 Ok(()) if matches!(task, HostTask::Wish(_)) => {}
-                Ok(()) => tracing::info!(host, server, ?task, "a copy is changed"),
+                Ok(()) => tracing::info!(host, server, ?task, "host command succeeded"),
                 Err(ClientError::Refused(it)) if it.status == INSUFFICIENT_STORAGE => {
                     return Some(format!("the volume of {host}: {}", it.detail));
                 }
-                Err(error) => tracing::debug!(host, server, ?task, %error, "not carried out"),
+                Err(error) => tracing::debug!(host, server, ?task, %error, "host command failed"),
             }
             None
         });
@@ -100,7 +101,7 @@ impl Hosting {
     }
 }
 
-/// The id of a new group: the time, so that it is higher than those before, and some chance.
+/// Generates a replica group ID: a timestamp, so that IDs increase, followed by random bits.
 pub(crate) fn draw_group() -> u64 {
     const RANDOM_BITS: u32 = 20;
     SystemClock::new().unix_ms() << RANDOM_BITS | OsRng.next_u64() >> (u64::BITS - RANDOM_BITS)

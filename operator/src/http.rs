@@ -1,4 +1,4 @@
-//! Shell. Health and metrics of the operator over HTTP.
+//! Shell. The operator's HTTP endpoints for health and metrics.
 
 use std::sync::Arc;
 
@@ -14,9 +14,9 @@ use crate::metrics::Metrics;
 
 const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
-/// Answers until it is time to finish. An operator that waits for the lead is ready too: it is
-/// there to take over. One that cannot reach the API server or reconcile a cluster is not ready. It
-/// stays alive, because a restart would repair neither and would reset all healing timers.
+/// Serves requests until shutdown. A standby operator is ready, since it can take over. An operator
+/// that cannot reach the API server or reconcile a cluster is not ready. It still passes the
+/// liveness probe, because a restart would fix neither and would reset the replacement timers.
 pub(crate) async fn serve(listener: TcpListener, metrics: Arc<Metrics>, drain: DrainToken) {
     let routes = Router::new()
         .route("/healthz", get(health))
@@ -42,7 +42,7 @@ async fn metrics_text(State(metrics): State<Arc<Metrics>>) -> Response {
     match metrics.text() {
         Ok(text) => ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response(),
         Err(error) => {
-            tracing::warn!(error = format!("{error:#}"), "cannot tell the metrics");
+            tracing::warn!(error = format!("{error:#}"), "cannot encode the metrics");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }

@@ -1,6 +1,6 @@
-//! Shell. Cluster-scoped objects: Nodes, PersistentVolumes and VolumeAttachments. They are the
-//! evidence for replacing a volume. An operator that may not read them works without them, and then
-//! deletes no claim because of a dead node.
+//! Shell. Watches Nodes, PersistentVolumes and VolumeAttachments, which provide the evidence for
+//! replacing a volume. If the operator may not read them, it runs without them and never deletes a
+//! PVC because of a failed node.
 
 mod cache;
 
@@ -24,9 +24,9 @@ use crate::healing::Turn;
 use crate::scheduling::has_room;
 use crate::view::View;
 
-/// How many nodes one reconcile asks for their pods.
+/// Maximum number of nodes whose pods one reconcile lists.
 const MAX_MEASURED: usize = 16;
-/// How long it is remembered whether a node has room.
+/// How long a node's capacity measurement is reused.
 const MEASURE_EVERY: Duration = Duration::from_secs(15);
 
 /// Caches of the cluster-scoped objects, which all reconciles share.
@@ -58,7 +58,7 @@ impl Infrastructure {
         (infrastructure, join3(of_nodes, of_volumes, of_attachments).map(drop))
     }
 
-    /// Which cluster may use the free nodes next.
+    /// Locks the turn that serializes volume replacements across clusters.
     pub(crate) fn turn(&self) -> MutexGuard<'_, Turn> {
         self.turn.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -73,7 +73,7 @@ impl Infrastructure {
         loaded(self.attachments.clone()).await;
     }
 
-    /// Returns the facts of a cluster extended by the nodes and by the volumes of its PVCs.
+    /// Adds the nodes, and the volumes of the cluster's PVCs, to its observed state.
     pub(crate) fn describe(&self, facts: Facts) -> Facts {
         let (nodes, volumes) = (self.nodes.borrow(), self.volumes.borrow());
         let attachments = self.attachments.borrow();
@@ -109,14 +109,14 @@ fn failure(attachment: &VolumeAttachment) -> Option<FailedAttachment> {
     })
 }
 
-/// Which nodes have room for another server pod of one cluster. Watching every pod of Kubernetes
-/// would cost too much memory, so only the nodes that a pod might move to are asked.
+/// Tracks which nodes have room for another storage pod of one cluster. Watching all pods would
+/// take too much memory, so pods are listed only for the nodes that a storage pod might move to.
 #[derive(Default)]
 pub(crate) struct Capacity(BTreeMap<String, (Duration, bool)>);
 
 impl Capacity {
-    /// The nodes that are known to have room. Asks for those that are unknown or oldest first.
-    /// Measurements from before `valid_since` are repeated at once.
+    /// Returns the nodes that are known to have room. Nodes without a measurement are measured
+    /// first, then the oldest. Measurements from before `valid_since` are repeated at once.
     pub(crate) async fn measure(
         &mut self,
         client: &Client,
@@ -136,7 +136,7 @@ impl Capacity {
             let on_node = ListParams::default().fields(&format!("spec.nodeName={name}"));
             let pods = match Api::<Pod>::all(client.clone()).list(&on_node.match_any()).await {
                 Ok(pods) => pods.items,
-                // Then only the size of the node can be checked.
+                // Without this permission, only the node's allocatable resources are checked.
                 Err(error) if is_forbidden(&error) => Vec::new(),
                 Err(error) => {
                     tracing::warn!(%error, node = name, "cannot list the pods of a node");

@@ -1,7 +1,7 @@
-//! Shell. One operator acts at a time: the holder of a Lease.
+//! Shell. Acquires and renews the Lease that lets one operator act at a time.
 //!
-//! A lease alone never protects data, since two processes can believe for a moment that they hold
-//! it. The term of the ring document does: nodes refuse whoever has a lower one.
+//! The Lease alone does not protect data, since two processes can briefly both believe that they
+//! hold it. The term of the ring document does: shards reject requests with a lower term.
 
 use std::time::Duration;
 
@@ -17,18 +17,17 @@ use crate::api_error::{has_changed, in_words};
 use crate::config::Config;
 use crate::election::Election;
 
-/// The name of the Lease.
 const LEASE: &str = "ringkv-operator";
-/// Pause between two looks at it, and how long one of them may take: a leader has several before it
-/// has to stop.
+/// Interval between polls of the Lease, and the timeout of each. A leader gets several attempts to
+/// renew before it must step down.
 const LOOK_EVERY: Duration = Duration::from_secs(2);
 
-/// A candidate for the lead, or the leader.
+/// This process's part in leader election, as a standby or as the leader.
 pub(crate) struct Candidate {
     leases: Api<Lease>,
     election: Election,
     began: Instant,
-    /// What was in the way last, told once.
+    /// The last error, so that it is logged only once.
     told: Option<String>,
 }
 
@@ -42,7 +41,7 @@ impl Candidate {
         }
     }
 
-    /// Ends when this process leads.
+    /// Waits until this process is the leader.
     pub(crate) async fn elected(&mut self) {
         loop {
             self.look().await;
@@ -53,7 +52,7 @@ impl Candidate {
         }
     }
 
-    /// Renews the lease; ends when this process leads no more.
+    /// Keeps renewing the Lease, and returns when this process is no longer the leader.
     pub(crate) async fn deposed(&mut self) {
         while self.leads() {
             tokio::time::sleep(LOOK_EVERY).await;
@@ -61,7 +60,7 @@ impl Candidate {
         }
     }
 
-    /// Gives the lead away, if it has it, so that the next one need not wait.
+    /// Releases the Lease if this process holds it, so that a successor need not wait for it.
     pub(crate) async fn resign(&mut self) {
         if !self.leads() {
             return;
@@ -80,9 +79,9 @@ impl Candidate {
             Ok(Ok(())) => {}
             Ok(Err(error)) => {
                 let error = in_words(&error);
-                tracing::warn!(error, "cannot give the lease away; it runs out");
+                tracing::warn!(error, "cannot release the Lease; it will expire");
             }
-            Err(_) => tracing::warn!("the lease could not be given away in time; it runs out"),
+            Err(_) => tracing::warn!("timed out releasing the Lease; it will expire"),
         }
     }
 
@@ -90,16 +89,16 @@ impl Candidate {
         self.election.leads(self.began.elapsed())
     }
 
-    /// Looks at the lease, and takes or renews it if it may.
+    /// Reads the Lease, and acquires or renews it if possible.
     async fn look(&mut self) {
         let wrong = match tokio::time::timeout(LOOK_EVERY, self.stand()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if has_changed(&error) => None,
             Ok(Err(error)) => Some(in_words(&error)),
-            Err(_) => Some(format!("no answer within {} s", LOOK_EVERY.as_secs())),
+            Err(_) => Some(format!("no response within {} s", LOOK_EVERY.as_secs())),
         };
         if let Some(error) = wrong.as_ref().filter(|_| self.told != wrong) {
-            tracing::warn!(error, "cannot stand for election with the Lease {LEASE}; trying on");
+            tracing::warn!(error, "cannot acquire or renew the Lease {LEASE}; retrying");
         }
         self.told = wrong;
     }
@@ -124,7 +123,7 @@ impl Candidate {
         self.leases.create(&PostParams::default(), &Lease { metadata, spec: None }).await
     }
 
-    /// Writes the record, unless somebody else has done so since this one was read.
+    /// Writes the record, unless the Lease was modified since it was read.
     async fn write(&self, read: &Lease, record: Value) -> Result<(), Error> {
         let version = json!({ "resourceVersion": read.resource_version(), "uid": read.uid() });
         let patch = Patch::Merge(json!({ "metadata": version, "spec": record }));

@@ -1,4 +1,4 @@
-//! Shell. Reconciles `KvCluster` resources and drives every change of their rings.
+//! Shell. The Kubernetes operator: reconciles `KvCluster` resources and coordinates their rings.
 //!
 //! `reconcile.rs` lists the steps of a reconcile. Pure modules make the decisions, and a thin shell
 //! carries them out.

@@ -1,4 +1,4 @@
-//! Shell. What the operator counts: requests to the API server, reconciles, whether it leads.
+//! Shell. The operator's Prometheus metrics, and the health checks that share their data.
 
 mod copies;
 
@@ -50,12 +50,12 @@ impl Metrics {
         let registry = &mut all.registry;
         let help = "Requests to the API server by verb and resource";
         registry.register("requests", help, all.requests.clone());
-        let help = "Requests to the API server that did not get through";
+        let help = "Requests to the API server that failed with a network error, 401, 429 or 5xx";
         registry.register("requests_unanswered", help, all.unanswered.clone());
-        registry.register("reconciles", "Looks at a cluster by outcome", all.reconciles.clone());
-        let help = "Whether this operator is the one that acts";
+        registry.register("reconciles", "Reconciles by outcome", all.reconciles.clone());
+        let help = "Whether this operator is the leader";
         registry.register("leads", help, all.leads.clone());
-        let help = "How long the last change of a cluster has waited for a reconcile";
+        let help = "How long a cluster has been waiting for a reconcile";
         registry.register("unreconciled_seconds", help, all.unreconciled.clone());
         all.copies.register(registry);
         Arc::new(all)
@@ -69,7 +69,7 @@ impl Metrics {
         self.requests.get_or_create(&labels).inc();
     }
 
-    /// Takes note of what came of a request to the API server.
+    /// Records the result of a request to the API server.
     pub(crate) fn heard<B, E: std::fmt::Display>(&self, result: &Result<Response<B>, E>) {
         if !self.reach.note(result) {
             self.unanswered.inc();
@@ -80,12 +80,12 @@ impl Metrics {
         self.backlog.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Why the operator is not doing its work, if it is not.
+    /// Returns why the operator is not ready, or `None` if it is.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.reach.trouble().or_else(|| self.backlog().trouble())
     }
 
-    /// The text for `/metrics`.
+    /// Encodes the response body of `/metrics`.
     pub(crate) fn text(&self) -> anyhow::Result<String> {
         self.unreconciled.clear();
         for (cluster, wait) in self.backlog().waits() {
@@ -93,13 +93,13 @@ impl Metrics {
             self.unreconciled.get_or_create(&labels(cluster)).set(seconds);
         }
         let mut text = String::new();
-        text::encode(&mut text, &self.registry).context("write the metrics")?;
+        text::encode(&mut text, &self.registry).context("encode the metrics")?;
         Ok(text)
     }
 }
 
-/// The text of `/metrics` with a sample in every family, for the reference and the compatibility
-/// test. A running operator omits the families that have no sample yet.
+/// Returns `/metrics` with a sample in every family, for the reference and the compatibility test.
+/// A running operator omits the families that have no sample yet.
 pub fn sample_metrics() -> anyhow::Result<String> {
     let all = Metrics::new();
     let cluster = labels(&"default/sample".parse()?);
@@ -126,7 +126,7 @@ fn verb(method: &Method, query: &str) -> &'static str {
     }
 }
 
-/// The kind of object, such as `pods` or `kvclusters/status`; names do not become labels.
+/// The resource of a request path, such as `pods` or `kvclusters/status`, without object names.
 fn resource(path: &str) -> String {
     let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
     let rest = match parts.as_slice() {

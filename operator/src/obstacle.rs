@@ -1,4 +1,4 @@
-//! Pure. What keeps the operator from its work, by what is done about it.
+//! Pure. The errors that stop a reconcile, and how they appear in the status.
 
 use crd::{ConditionType, KvClusterStatus, condition_reasons as reason};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
@@ -7,39 +7,39 @@ use kube::Error;
 use crate::api_error::in_words;
 use crate::condition::{Verdict, summarize};
 
-/// The remedy where volumes do not grow.
-pub(crate) const TAKE_BACK: &str =
-    "have the storage class allow it, or set spec.storage.size back to status.volumeSize";
+/// The remedy for a volume that cannot be expanded.
+pub(crate) const TAKE_BACK: &str = "allow expansion in the storage class and the quota, or set \
+    spec.storage.size back to status.volumeSize";
 
-/// What keeps the operator from its work. All but the first two are tried again.
+/// Why a reconcile could not complete. All but the first two variants are retried.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Obstacle {
-    #[error("spec.paused is true: nothing is changed until it is false")]
+    #[error("reconciliation is paused; set spec.paused to false to resume")]
     Paused,
-    /// The specification cannot be carried out.
+    /// The spec is invalid.
     #[error("{0}")]
     Invalid(String),
-    /// Something of an earlier cluster of the name is still there.
+    /// An object of an earlier KvCluster of the same name still exists.
     #[error("{0}")]
     Waiting(String),
-    /// Volumes may not get the size that is asked for.
+    /// A volume cannot be expanded to the requested size.
     #[error("{0}; {TAKE_BACK}")]
     CannotGrow(String),
-    /// The API server, or something else outside, refused.
+    /// A request to the API server, or another external dependency, failed.
     #[error("{0}")]
     Failed(String),
-    /// The reconcile missed its deadline of so many seconds.
-    #[error("the reconcile did not end within {0} s; see the operator's log")]
+    /// The reconcile exceeded its deadline, in seconds.
+    #[error("the reconcile did not finish within {0} s; see the operator's log")]
     TimedOut(u64),
 }
 
 impl Obstacle {
-    /// For an error of the API server: what could not be done, such as `read the Secret a`.
+    /// Maps an API error to [`Self::Failed`]. `action` is what failed, such as `read Secret a`.
     pub(crate) fn to(action: impl std::fmt::Display) -> impl FnOnce(Error) -> Self {
         move |error| Self::Failed(format!("cannot {action}: {}", in_words(&error)))
     }
 
-    /// The status with the obstacle in it; what is not known because of it stays as it was.
+    /// Returns the status with this error in its conditions. Other fields keep their values.
     pub(crate) fn in_status(
         &self,
         status: &KvClusterStatus,

@@ -1,16 +1,16 @@
-//! Pure. Whose an object is that has the name of one that a cluster wants.
+//! Pure. Checks that an existing object belongs to the cluster before the operator uses it.
 
 use crd::names::CLUSTER_LABEL;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 
 use crate::obstacle::Obstacle;
 
-/// Accepts an object, named for people, that is the cluster's own, or nobody's and made for a
-/// cluster of its name.
+/// Accepts an object that the cluster owns, or that has the cluster's label and is not owned by an
+/// earlier KvCluster. `name` identifies the object in error messages.
 ///
 /// # Errors
-/// `Waiting` where an earlier resource of that name owns it, with which it goes: its UID is another
-/// one. `Failed` where it is somebody else's.
+/// [`Obstacle::Waiting`] if an earlier KvCluster of the same name owns the object, which will
+/// therefore be garbage-collected. [`Obstacle::Failed`] if the object is unrelated to the cluster.
 pub(crate) fn check(name: &str, found: &ObjectMeta, wanted: &ObjectMeta) -> Result<(), Obstacle> {
     let nobody = OwnerReference::default();
     let cluster = wanted.owner_references.iter().flatten().next().unwrap_or(&nobody);
@@ -20,8 +20,7 @@ pub(crate) fn check(name: &str, found: &ObjectMeta, wanted: &ObjectMeta) -> Resu
     }
     if owners.any(|one| one.kind == cluster.kind && one.name == cluster.name) {
         return Err(Obstacle::Waiting(format!(
-            "{name} belongs to an earlier cluster of this name; waiting until Kubernetes has \
-             deleted it"
+            "{name} belongs to an earlier cluster of this name; waiting for it to be deleted"
         )));
     }
     let label = |metadata: &ObjectMeta| metadata.labels.as_ref()?.get(CLUSTER_LABEL).cloned();
@@ -29,7 +28,7 @@ pub(crate) fn check(name: &str, found: &ObjectMeta, wanted: &ObjectMeta) -> Resu
         return Ok(());
     }
     Err(Obstacle::Failed(format!(
-        "{name} is there and belongs to somebody else: give the cluster another name, or delete it"
+        "{name} exists but is not managed by this cluster; delete it, or use another cluster name"
     )))
 }
 
@@ -49,20 +48,20 @@ mod tests {
     }
 
     #[test]
-    fn an_object_belongs_to_who_owns_it_by_uid() {
+    fn ownership_is_decided_by_uid() {
         let demo = Some("demo");
         let wanted = object(demo, &[("KvCluster", "demo", "2")]);
         for (expected, label, owners) in [
             ("", demo, vec![("KvCluster", "demo", "2")]),
             ("", None, vec![("KvCluster", "demo", "2")]),
             ("", demo, vec![("Backup", "demo", "7"), ("KvCluster", "demo", "2")]),
-            // Kept when an earlier resource was deleted by itself (--cascade=orphan).
+            // Left behind when an earlier KvCluster was deleted with --cascade=orphan.
             ("", demo, vec![]),
             ("earlier cluster", demo, vec![("KvCluster", "demo", "1")]),
             ("earlier cluster", None, vec![("KvCluster", "demo", "1")]),
-            ("somebody else", None, vec![]),
-            ("somebody else", Some("other"), vec![("KvCluster", "other", "3")]),
-            ("somebody else", None, vec![("Deployment", "demo", "4")]),
+            ("not managed", None, vec![]),
+            ("not managed", Some("other"), vec![("KvCluster", "other", "3")]),
+            ("not managed", None, vec![("Deployment", "demo", "4")]),
         ] {
             let checked = check("it", &object(label, &owners), &wanted);
             let told = checked.err().map(|obstacle| obstacle.to_string()).unwrap_or_default();

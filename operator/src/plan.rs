@@ -1,8 +1,8 @@
-//! Pure. From what is there and what is wanted to the next steps on pods and volumes.
+//! Pure. Compares the observed with the desired state, and plans the next steps on pods and PVCs.
 //!
-//! The plan is made anew from facts each time. What moves data is planned elsewhere, by the
-//! coordinator of the ring; here it is decided which servers it shall bring together, how many pods
-//! there have to be for that, which pod may be replaced now, and which volume may go.
+//! Every reconcile plans from scratch. The plan determines the desired members of the ring, the
+//! number of storage pods, which pod to replace now, and which PVC to delete. Moving data between
+//! shards is planned separately, by the coordinator.
 
 mod healing;
 
@@ -17,58 +17,58 @@ use crate::facts::{Cause, ClaimFacts, PodFacts};
 use crate::quantity::bytes;
 use crate::view::View;
 
-/// In the place of an incarnation: the server never joined.
+/// Replaces the incarnation in the retirement annotation if the shard never joined the ring.
 const UNUSED: &str = "unused";
 
-/// What to do next.
+/// The decisions of one reconcile.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Plan<'a> {
-    /// The servers that shall share the ring.
+    /// The desired members of the ring.
     pub(crate) members: Vec<String>,
-    /// How many pods the StatefulSet shall have.
+    /// The desired number of pods in the StatefulSet.
     pub(crate) pods: i32,
     /// Steps that do not depend on each other.
     pub(crate) steps: Vec<Step<'a>>,
-    /// Pods that are still of an older revision.
+    /// The number of pods that still have an older revision.
     pub(crate) outdated_pods: usize,
 }
 
-/// One thing to do to one pod or volume.
+/// One action on one pod or PVC.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Step<'a> {
-    /// Note on the claim that its server retired, as this incarnation, or never joined.
+    /// Annotate the PVC with the incarnation of its retired shard, or as never used.
     MarkRetired { server: &'a str, claim: &'a ClaimFacts, incarnation: String },
-    /// Take the note back: the server is wanted again.
+    /// Remove that annotation, because the shard is desired again.
     Unmark { claim: &'a ClaimFacts },
-    /// Have the claim deleted with the cluster, or not.
+    /// Add or remove the owner reference through which the PVC is deleted with the KvCluster.
     OwnClaim { claim: &'a ClaimFacts, is_owned: bool },
-    /// Ask for the new size.
+    /// Expand the PVC to the desired size.
     GrowClaim { server: &'a str, claim: &'a ClaimFacts },
-    /// Delete the claim of a server that retired, or never joined.
+    /// Delete the PVC of a shard that retired or never joined.
     DeleteClaim { server: &'a str, claim: &'a ClaimFacts },
-    /// Delete the pod, so that it comes back by the present specification.
+    /// Delete the pod, so that the StatefulSet recreates it from the current template.
     ReplacePod { server: &'a str, pod: &'a PodFacts, why: Replacement },
-    /// Delete a claim by the rule in [`crate::healing`]. Other pods have all that is on it.
+    /// Delete a PVC by the rule in [`crate::healing`]. Other pods have all of its data.
     GiveUpClaim { server: &'a str, claim: &'a ClaimFacts, cause: &'a Cause },
 }
 
 /// Why a pod is replaced.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Replacement {
-    /// It is of an older revision.
+    /// It has an older revision.
     Outdated,
-    /// That, and it does not get to run.
+    /// It has an older revision, and cannot run.
     Broken,
-    /// Its claim is being deleted.
+    /// Its PVC is being deleted.
     VolumeGoes,
-    /// That, and its machine may never confirm its end.
+    /// Its PVC is being deleted, and its node may never confirm that the pod has terminated.
     Stranded,
-    /// It shares a machine or zone with another copy of some server, while these are free.
+    /// It shares a node or zone with another replica, while these nodes or zones are free.
     Crowded(Vec<String>),
 }
 
 impl Step<'_> {
-    /// If this step moves a pod: that pod with each node or zone that it is meant to go to.
+    /// If this step moves a pod, returns that pod paired with each intended node or zone.
     pub(crate) fn moves(&self) -> Vec<(String, String)> {
         match self {
             Self::ReplacePod { server, why: Replacement::Crowded(places), .. }
@@ -80,33 +80,33 @@ impl Step<'_> {
     }
 }
 
-/// As in "cannot ...".
+/// Formats the step as a verb phrase that can follow "cannot".
 impl fmt::Display for Step<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (action, claim) = match self {
-            Self::MarkRetired { claim, .. } => ("mark", claim),
-            Self::Unmark { claim } => ("take the mark from", claim),
-            Self::OwnClaim { claim, is_owned: true } => ("have the cluster own", claim),
-            Self::OwnClaim { claim, .. } => ("take the owner from", claim),
-            Self::GrowClaim { claim, .. } => ("grow", claim),
+            Self::MarkRetired { claim, .. } => ("annotate retired", claim),
+            Self::Unmark { claim } => ("remove the annotation from", claim),
+            Self::OwnClaim { claim, is_owned: true } => ("set the owner of", claim),
+            Self::OwnClaim { claim, .. } => ("remove the owner of", claim),
+            Self::GrowClaim { claim, .. } => ("expand", claim),
             Self::DeleteClaim { claim, .. } => ("delete", claim),
-            Self::GiveUpClaim { claim, .. } => ("give up", claim),
+            Self::GiveUpClaim { claim, .. } => ("discard", claim),
             Self::ReplacePod { server, why, .. } => {
                 let which = match why {
                     Replacement::Outdated | Replacement::VolumeGoes => "",
                     Replacement::Broken => "broken ",
                     Replacement::Stranded => "stranded ",
-                    Replacement::Crowded(_) => "crowded ",
+                    Replacement::Crowded(_) => "colocated ",
                 };
                 return write!(f, "replace {which}pod {server}");
             }
         };
-        write!(f, "{action} volume claim {}", claim.name)
+        write!(f, "{action} PVC {}", claim.name)
     }
 }
 
 impl<'a> View<'a> {
-    /// What to do next.
+    /// Plans the next steps towards the desired state.
     pub(crate) fn plan(&self) -> Plan<'a> {
         let (pods, mark) = self.pods();
         let claims = self.facts.claims.iter().filter(|(_, claim)| !claim.is_terminating);
@@ -118,7 +118,8 @@ impl<'a> View<'a> {
         Plan { members: self.members(), pods, steps, outdated_pods: self.outdated().count() }
     }
 
-    /// The servers by number; without one whose volume is on its way out, until that is settled.
+    /// The desired members of the ring. A shard cannot join while its PVC is retired or
+    /// terminating.
     fn members(&self) -> Vec<String> {
         let is_free = |server: &String| {
             let claim = self.facts.claims.get(server);
@@ -128,9 +129,9 @@ impl<'a> View<'a> {
         wanted.filter(|server| self.is_listed(server) || is_free(server)).collect()
     }
 
-    /// How many pods there have to be: for the servers that are wanted, and for those that may
-    /// still own something. The highest may go only one after the other, each once it may, and once
-    /// its claim is marked where it shall go too.
+    /// Returns how many pods are needed for the desired shards and for those that may still own
+    /// data. Pods are removed from the highest ordinal down. If a pod's PVC will be deleted too, it
+    /// must be annotated first; that step is returned as well.
     fn pods(&self) -> (i32, Option<Step<'a>>) {
         let needed = self.cluster.spec.replicas.max(self.pods_of_owners());
         let Some(set) = &self.facts.stateful_set else { return (needed, None) };
@@ -151,8 +152,9 @@ impl<'a> View<'a> {
         (pods, None)
     }
 
-    /// Pods up to the highest server that may own something, by the ring document. Without one all
-    /// volumes that are there have to be read: they know the last one.
+    /// The number of pods up to the highest shard that may own data, according to the ring
+    /// document. Without a document, every existing volume must be read, since any may hold the
+    /// latest one.
     fn pods_of_owners(&self) -> i32 {
         let ordinal = |server: &String| self.cluster.names().ordinal(server);
         let highest = match self.document {
@@ -162,10 +164,9 @@ impl<'a> View<'a> {
         highest.map_or(0, |highest| highest.saturating_add(1))
     }
 
-    /// Whether the pod of a server may go. Whoever is in no ring document owns nothing: a volume
-    /// is struck from it only once it has retired or is declared lost. One that answers is
-    /// retired first all the same; one that does not (it was never scheduled, say) is not waited
-    /// for.
+    /// Whether a shard's pod may be removed. A shard that is not in the ring document owns nothing,
+    /// because it is dropped from the document only once it has retired or was declared lost. Even
+    /// so, a reachable shard retires first; one that was never scheduled, say, is not waited for.
     fn may_go(&self, server: &str) -> bool {
         if self.document.is_none() || self.is_listed(server) || self.is_wanted(server) {
             return false;
@@ -173,7 +174,7 @@ impl<'a> View<'a> {
         if self.hosts_copies(server) {
             return false;
         }
-        // What a silent server might own, somebody else is known to own.
+        // Once the ring has converged, every range is known to be owned by another shard.
         let is_settled = self.ring.state == ClusterState::Converged && self.ring.lost.is_empty();
         match self.server(server) {
             Some(status) if status.role == ServerRole::Retired => true,
@@ -186,15 +187,15 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether the coordinator has taken note of which servers are wanted: no ring document that
-    /// lists others is being committed.
+    /// Whether the coordinator has the desired members, so that it cannot be committing a ring
+    /// document that lists others.
     pub(crate) fn is_heard(&self) -> bool {
         let wished: BTreeSet<&String> = self.ring.wished.iter().collect();
         self.members().iter().collect::<BTreeSet<_>>() == wished
     }
 
-    /// The mark of the claim of a server that retired, where it shall go too; or of one that never
-    /// joined, if the claim was made for this cluster.
+    /// Returns the step that annotates a PVC for deletion, if its shard has retired, or if its
+    /// shard never joined and the PVC was created for this cluster.
     fn mark(&self, server: &str) -> Option<Step<'a>> {
         let (server, claim) = self.facts.claims.get_key_value(server)?;
         let retired = self.server(server).filter(|one| one.role == ServerRole::Retired);
@@ -217,7 +218,7 @@ impl<'a> View<'a> {
         self.facts.claims.get(server).is_some_and(|claim| claim.is_terminating)
     }
 
-    /// What becomes of a claim, with so many pods.
+    /// Returns the next step for a PVC, given the planned number of pods.
     fn settle_claim(&self, server: &'a str, claim: &'a ClaimFacts, pods: i32) -> Option<Step<'a>> {
         let ordinal = self.cluster.names().ordinal(server)?;
         let is_marked = claim.retired.is_some();
@@ -232,19 +233,19 @@ impl<'a> View<'a> {
             return None;
         }
         if !is_marked {
-            // Made too late to be marked before its pod went. Nothing can be on it yet, but it may
-            // still be bound.
+            // The PVC was created too late to be annotated before its pod was removed. It holds no
+            // data yet, but may still get bound.
             return if claim.is_bound { None } else { self.mark(server) };
         }
-        // Only once nothing uses it.
+        // Delete the PVC only once nothing uses it.
         let is_due = self.cluster.spec.pvc_retention_policy.when_scaled == PvcRetention::Delete
             && !self.facts.pods.contains_key(server)
             && self.facts.stateful_set.as_ref().is_some_and(|set| ordinal >= set.replicas);
         is_due.then_some(Step::DeleteClaim { server, claim })
     }
 
-    /// Whether a claim goes with the cluster. While a pod is being scheduled the scheduler writes
-    /// its claim, and is not disturbed.
+    /// Makes a PVC's owner reference match the retention policy. Waits while its pod is being
+    /// scheduled, to avoid conflicts with the scheduler's writes to the PVC.
     fn ownership(&self, server: &str, claim: &'a ClaimFacts) -> Option<Step<'a>> {
         let pod = self.facts.pods.get(server);
         let is_at_rest = claim.is_bound || pod.is_none_or(|pod| pod.trouble.is_some());
@@ -253,7 +254,6 @@ impl<'a> View<'a> {
         (self.is_ours(claim) && is_at_rest && differs).then_some(Step::OwnClaim { claim, is_owned })
     }
 
-    /// Pods of an older revision.
     fn outdated(&self) -> impl Iterator<Item = (&'a String, &'a PodFacts)> {
         let set = self.facts.stateful_set.as_ref();
         let revision = set.and_then(|set| set.update_revision.as_deref());
@@ -261,46 +261,46 @@ impl<'a> View<'a> {
         pods.filter(move |(_, pod)| revision.is_some_and(|revision| pod.revision != revision))
     }
 
-    /// The pod to replace now, if one may be: broken ones of an older revision at once, others one
-    /// at a time and only while every server serves what it owns and nothing moves.
+    /// Picks the pod to replace now, if any. Outdated pods that cannot run are replaced at once;
+    /// the others one at a time, and only while every shard is serving and no data is moving.
     fn replacement(&self) -> Option<Step<'a>> {
-        // One whose claim is being deleted is spared: its data would go with it.
+        // Skip a pod whose PVC is terminating: deleting the pod would delete its data.
         let spared =
             |server: &str, pod: &PodFacts| pod.is_terminating || self.is_claim_ending(server);
         let outdated = || self.outdated().filter(|(server, pod)| !spared(server, pod));
-        // One that does not get to run takes nothing away. One that is merely not ready may be
-        // recovering, and is waited for.
+        // Replacing a pod that cannot run costs no availability. A pod that is merely unready may
+        // be recovering, so it is given time.
         let is_broken = |pod: &PodFacts| !pod.is_ready && !pod.is_running && pod.trouble.is_some();
         if let Some((server, pod)) = outdated().find(|(_, pod)| is_broken(pod)) {
             return Some(Step::ReplacePod { server, pod, why: Replacement::Broken });
         }
-        // Nor does one whose copies are missing anyway.
+        // It is also safe to replace an unready pod if every group has a quorum without it.
         if let Some((server, pod)) = outdated().find(|(it, pod)| !pod.is_ready && self.outlives(it))
         {
             return Some(Step::ReplacePod { server, pod, why: Replacement::Outdated });
         }
-        // Whoever leaves is spared the way: it goes anyway.
+        // A pod that is being scaled away needs no update.
         let staying = outdated().filter(|(server, _)| self.is_wanted(server));
         let (server, pod) =
             staying.max_by_key(|(server, _)| self.cluster.names().ordinal(server))?;
         self.is_quiet().then_some(Step::ReplacePod { server, pod, why: Replacement::Outdated })
     }
 
-    /// Whether one server may be away for a moment: all others are there, and nothing moves.
+    /// Whether a pod may be restarted now: all shards and replicas are healthy, and no data moves.
     pub(crate) fn is_quiet(&self) -> bool {
         let handoffs = self.ring.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
         let serves = |name: &String| {
             self.server(name).is_some_and(|one| one.ready)
                 && self.facts.pods.get(name).is_some_and(|pod| pod.is_ready)
         };
-        // On a dead machine the pod of a server that has left never ends.
+        // On a failed node, the pod of a removed shard never finishes terminating.
         let has_left =
             |pod| !self.is_wanted(pod) && !self.is_listed(pod) && !self.hosts_copies(pod);
         handoffs.into_iter().all(|handoff| handoff.state.is_over())
             && self.facts.ending().all(has_left)
             && self.facts.copies.are_complete()
             && self.document.is_some_and(|document| {
-                // A ring document has a member at least.
+                // A ring document always has at least one member.
                 document.leaving.is_empty() && document.members.iter().all(|one| serves(&one.name))
             })
     }

@@ -1,5 +1,5 @@
-//! Pure. The steps of a reconcile that decide about replicas and volumes, with the state that they
-//! carry from one reconcile to the next. That state lives in memory only.
+//! Pure. The steps of a reconcile that decide about replicas and volumes, with the in-memory state
+//! that they carry from one reconcile to the next.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,12 +16,12 @@ use crate::plan::{Plan, Step};
 use crate::status::Pending;
 use crate::view::View;
 
-/// The replica groups and replacement timers of one cluster. `now` is always a monotonic time, and
-/// `wall` the time of day.
+/// The replica groups and replacement timers of one cluster. `now` is always monotonic time, and
+/// `wall` wall-clock time.
 pub(crate) struct Planner {
     pub(crate) groups: Groups,
     pub(crate) healer: Healer,
-    /// Why hosts refused the commands of the previous reconcile.
+    /// Why hosts rejected the commands of the previous reconcile.
     pub(crate) refusals: Vec<String>,
 }
 
@@ -43,8 +43,8 @@ impl Planner {
         self.groups.vacating = self.healer.separating().map(str::to_owned);
     }
 
-    /// Decides where replicas belong. Returns the observed facts extended by that placement, and
-    /// the commands that bring it about. `draw` returns the ID for a new replica group.
+    /// Decides where replicas belong. Returns the observed state with that placement added, and the
+    /// commands that implement it. The closure generates the ID of a new replica group.
     pub(crate) fn place_replicas(
         &mut self,
         observed: View<'_>,
@@ -57,7 +57,7 @@ impl Planner {
         (Facts { copies, ..observed.facts.clone() }, commands)
     }
 
-    /// Advances the replacement timers. Returns the facts extended by the decision about each
+    /// Advances the replacement timers. Returns the observed state with a decision added for each
     /// volume that is unreachable or on the wrong node.
     pub(crate) fn review_volumes(
         &mut self,

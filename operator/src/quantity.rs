@@ -1,11 +1,12 @@
-//! Pure. Quantities as Kubernetes writes them, such as `10Gi`.
+//! Pure. Parses Kubernetes resource quantities, such as `10Gi`.
 
-/// A quantity in bytes, rounded up; `None` where it is none.
+/// Parses a quantity into bytes, rounding up. Returns `None` if it is invalid.
 pub(crate) fn bytes(quantity: &str) -> Option<u128> {
     Some(millis(quantity)?.div_ceil(1_000))
 }
 
-/// A quantity in thousandths, as the scheduler counts processors; `None` where it is none.
+/// Parses a quantity into thousandths, as the scheduler counts CPU. Returns `None` if it is
+/// invalid.
 pub(crate) fn millis(quantity: &str) -> Option<u128> {
     let digits = quantity.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(quantity.len());
     let (number, suffix) = quantity.split_at(digits);
@@ -25,7 +26,7 @@ pub(crate) fn millis(quantity: &str) -> Option<u128> {
         "Ei" => 1 << 60,
         _ => return None,
     };
-    // 1.5 is 15 tenths.
+    // Parse 1.5 as 15 tenths, to avoid floating point.
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     let digits: u128 = format!("{whole}{fraction}").parse().ok()?;
     let scale = 10_u128.checked_pow(u32::try_from(fraction.len()).ok()?)?;

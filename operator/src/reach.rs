@@ -1,4 +1,4 @@
-//! Shell. Whether anything gets through to the API server.
+//! Shell. Tracks whether the API server is reachable, for the readiness probe.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -6,18 +6,18 @@ use std::time::Duration;
 use http::{Response, StatusCode};
 use tokio::time::Instant;
 
-/// Without a useful answer for so long the API server counts as out of reach. An operator renews or
-/// watches a lease, so it asks all the time.
+/// The API server counts as unreachable after this long without a usable response. An operator
+/// polls the Lease constantly, so it never goes this long without a request.
 const SILENT_AFTER: Duration = Duration::from_secs(30);
 
-/// When the API server last did what it was asked, or refused it for a reason of its own.
+/// Tracks when the API server last processed a request, even if it rejected it.
 #[derive(Debug)]
 pub(crate) struct Reach(Mutex<State>);
 
 #[derive(Debug)]
 struct State {
     heard: Instant,
-    /// What has gone wrong since.
+    /// The latest failure since then.
     failure: Option<String>,
 }
 
@@ -28,11 +28,11 @@ impl Default for Reach {
 }
 
 impl Reach {
-    /// Takes note of what came of a request; false where it did not get through.
+    /// Records the result of a request. Returns false if the API server did not process it.
     pub(crate) fn note<B, E: std::fmt::Display>(&self, result: &Result<Response<B>, E>) -> bool {
         let failure = match result {
             Ok(answer) if got_through(answer.status()) => None,
-            Ok(answer) => Some(format!("it answers {}", answer.status())),
+            Ok(answer) => Some(format!("the last response was {}", answer.status())),
             Err(error) => Some(error.to_string()),
         };
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -43,7 +43,7 @@ impl Reach {
         state.failure.is_none()
     }
 
-    /// What is wrong, once nothing has got through for a while.
+    /// Returns an error message if the API server has been unreachable for too long.
     pub(crate) fn trouble(&self) -> Option<String> {
         self.trouble_at(Instant::now())
     }
@@ -52,13 +52,13 @@ impl Reach {
         let state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let silent = now.saturating_duration_since(state.heard);
         (silent >= SILENT_AFTER).then(|| {
-            let why = state.failure.as_deref().unwrap_or("no request was answered");
-            format!("nothing has got through to the API server for {} s: {why}", silent.as_secs())
+            let why = state.failure.as_deref().unwrap_or("no request received a response");
+            format!("the API server has been unreachable for {} s: {why}", silent.as_secs())
         })
     }
 }
 
-/// Whoever answers so may be a load balancer, or an API server that cannot do anything for us.
+/// The excluded statuses may come from a load balancer, or from an API server that is unusable.
 fn got_through(status: StatusCode) -> bool {
     !status.is_server_error()
         && !matches!(status, StatusCode::UNAUTHORIZED | StatusCode::TOO_MANY_REQUESTS)
@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn silence_is_told_after_a_while_with_its_cause() {
+    fn an_unreachable_api_server_is_reported_after_a_delay() {
         let answer = |status: u16| -> Result<Response<()>, &str> {
             Ok(Response::builder().status(status).body(()).unwrap())
         };

@@ -29,8 +29,8 @@ use crate::{events, secrets};
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The delay before the next reconcile while replicas wait for a timer or for a node.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// The deadline of a reconcile. Writing the status afterwards has as long again, so that it can
-/// report a reconcile that ran out of time.
+/// The deadline of a reconcile. Writing the status afterwards has its own deadline of the same
+/// length, so that it can report a reconcile that timed out.
 const MAX_RECONCILE: Duration = Duration::from_secs(60);
 
 /// One reconcile in progress.

@@ -1,4 +1,4 @@
-//! Shell. The ring document in the status of the custom resource.
+//! Shell. Stores the ring document in the status of the KvCluster.
 
 use crd::{KvCluster, KvClusterStatus};
 use kube::api::{Api, Patch, PatchParams};
@@ -10,17 +10,17 @@ use serde_json::json;
 use crate::api_error::in_words;
 use crate::validate::ValidCluster;
 
-/// How often a swap is tried again because another field of the resource was written meanwhile.
+/// Maximum attempts at a swap, which fails when another field is written concurrently.
 const SWAP_TRIES: usize = 10;
 
-/// The ring document of one cluster, in `status.ring`. It is read live, and replaced only under the
-/// resource version at which it was read.
+/// The ring document of one cluster, in `status.ring`. Reads bypass the cache, and writes are
+/// conditional on the resource version that was read.
 #[derive(Clone)]
 pub(crate) struct ResourceRingStore {
     api: Api<KvCluster>,
     name: String,
     uid: String,
-    /// As errors call it.
+    /// The document's location, for error messages.
     place: String,
 }
 
@@ -39,12 +39,12 @@ impl ResourceRingStore {
         RingStoreError::Io { action, place: self.place.clone(), error }
     }
 
-    /// The resource as it is now, and the document in it.
+    /// Fetches the KvCluster and parses its ring document.
     async fn read(&self) -> Result<(KvCluster, Option<RingDocument>), RingStoreError> {
         let cluster = self.api.get(&self.name).await;
         let cluster = cluster.map_err(|error| self.failed("read", in_words(&error)))?;
         if cluster.metadata.uid.as_ref() != Some(&self.uid) {
-            return Err(self.failed("read", "the resource was deleted and made anew".to_owned()));
+            return Err(self.failed("read", "the KvCluster was recreated".to_owned()));
         }
         let document = cluster.status.as_ref().map_or(Ok(None), KvClusterStatus::ring_document);
         match document {
@@ -67,7 +67,7 @@ impl RingStore for ResourceRingStore {
         let mut last = None;
         for _ in 0..SWAP_TRIES {
             let (cluster, current) = self.read().await?;
-            // An attempt whose answer was lost may have been the one that did it.
+            // An earlier attempt may have succeeded although its response was lost.
             if last.is_some() && current.as_ref() == Some(next) {
                 return Ok(());
             }

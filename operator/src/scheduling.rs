@@ -1,5 +1,5 @@
-//! Pure. Predicts on which nodes the scheduler could place a server pod. The operator asks before
-//! it deletes a pod or a claim, because the scheduler can only answer afterwards.
+//! Pure. Predicts on which nodes the scheduler could place a storage pod. The operator needs to
+//! know before it deletes a pod or PVC, whereas the scheduler decides only afterwards.
 //!
 //! Required pod affinity, host ports and the capacity of storage classes are not considered.
 
@@ -14,8 +14,8 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use crate::facts::{Facts, Health, MachineFacts};
 use crate::quantity::millis;
 
-/// The resources of a container. By default it has no limits: a server that is killed for its
-/// memory takes its part of the ring away.
+/// The resources of a container. There are no limits by default, because an OOM kill makes a
+/// shard's keys unavailable.
 pub(crate) fn resources(settings: &PodSettings) -> ResourceRequirements {
     settings.resources.clone().unwrap_or_else(|| {
         let requests = [("cpu", "100m"), ("memory", "128Mi")];
@@ -40,7 +40,7 @@ pub(crate) fn has_room(node: &MachineFacts, pods: &[Pod], settings: &PodSettings
         let requests = containers.filter_map(|it| it.resources.as_ref()?.requests.as_ref());
         requests.filter_map(|it| amount(it, kind)).fold(0, u128::saturating_add)
     };
-    // A limit without a request is the request, too.
+    // A limit without a request also serves as the request.
     let ResourceRequirements { limits, requests, .. } = resources(settings);
     let wanted: BTreeMap<_, _> = limits.into_iter().chain(requests).flatten().collect();
     let n_pods = running().count() as u128 + 1;
@@ -51,7 +51,7 @@ pub(crate) fn has_room(node: &MachineFacts, pods: &[Pod], settings: &PodSettings
         })
 }
 
-/// The nodes that would accept this server pod if it had no volume yet, and if they have room.
+/// The nodes that would accept this storage pod, ignoring its volume and their free capacity.
 pub(crate) fn feasible_nodes<'a>(
     facts: &'a Facts,
     settings: &PodSettings,
@@ -72,7 +72,7 @@ pub(crate) fn feasible_nodes<'a>(
             .filter(|it| facts.machine(it).and_then(|it| it.labels.get(key)) == Some(domain))
             .count()
     };
-    // Every such rule is assumed to select the cluster's own server pods.
+    // Every anti-affinity and spread rule is assumed to select the cluster's own storage pods.
     let mut most_pods: Vec<(&String, usize)> = Vec::new();
     let anti_affinity = affinity
         .and_then(|it| it.pod_anti_affinity.as_ref())
@@ -137,7 +137,7 @@ fn tolerates(facts: &Facts, settings: &PodSettings, node: &MachineFacts) -> bool
             && is_any_or(toleration.effect.as_deref(), &taint.effect)
             && (toleration.operator.as_deref() == Some("Exists") || values[0] == values[1])
     };
-    // A soft taint outweighs our anti-affinity, unless the nodes of the other pods have it, too.
+    // A soft taint outweighs the anti-affinity, unless the nodes of the other pods have it too.
     let is_everywhere = |taint: &Taint| {
         let mut used = facts.pods.keys().filter_map(|pod| facts.machine(pod));
         used.all(|node| node.taints.iter().any(|it| it.key == taint.key))

@@ -1,5 +1,5 @@
-//! Shell. The secrets of a cluster: the token of operator, servers and routers, and the password of
-//! clients. Each is drawn once and never changed by the operator.
+//! Shell. Creates a cluster's Secrets: the internal token and the client password. The operator
+//! generates each once and never changes it.
 
 use k8s_openapi::api::core::v1::Secret as SecretObject;
 use kube::api::{Api, PostParams};
@@ -14,7 +14,7 @@ use crate::owner;
 use crate::validate::ValidCluster;
 use crate::watches::Watched;
 
-/// Makes the secrets that are not there yet; the token.
+/// Creates the Secrets that do not exist yet, and returns the internal token.
 pub(crate) async fn provide(
     client: &Client,
     watched: &Watched,
@@ -26,7 +26,7 @@ pub(crate) async fn provide(
         value(&token, TOKEN).and_then(|token| Secret::new(token).ok()).ok_or_else(|| {
             let name = cluster.names().internal_secret();
             Obstacle::Failed(format!(
-                "the Secret {name} has no usable `token`; delete it and it is made anew"
+                "Secret {name} has no valid `token`; delete it so that the operator recreates it"
             ))
         })?;
     match cluster.spec.auth.as_ref().map(|auth| &auth.existing_secret) {
@@ -37,7 +37,7 @@ pub(crate) async fn provide(
     Ok(token)
 }
 
-/// The Secret of that key, made if there is none, and never changed.
+/// Returns the Secret for `key`, creating it with a random value if it does not exist.
 async fn drawn_once(
     api: &Api<SecretObject>,
     watched: &Watched,
@@ -60,19 +60,19 @@ async fn drawn_once(
     };
     match owner::check(&called, &found.metadata, &wanted.metadata) {
         Err(former @ Obstacle::Waiting(_)) => Err(former),
-        // It is only read, so it may as well have been made by a user.
+        // The Secret is only read, so one that a user has created is acceptable.
         _ => Ok(found),
     }
 }
 
 async fn demand_password(api: &Api<SecretObject>, name: &str) -> Result<(), Obstacle> {
     let secret = api.get_opt(name).await;
-    let problem = match secret.map_err(Obstacle::to(format!("read the Secret {name}")))? {
-        None => "does not exist: make it, with the key `password`",
-        Some(secret) if value(&secret, PASSWORD).is_none() => "has no key `password`",
+    let problem = match secret.map_err(Obstacle::to(format!("read Secret {name}")))? {
+        None => "does not exist; create it with the key `password`",
+        Some(secret) if value(&secret, PASSWORD).is_none() => "has no key `password`; add it",
         Some(_) => return Ok(()),
     };
-    Err(Obstacle::Failed(format!("the Secret {name} of spec.auth.existingSecret {problem}")))
+    Err(Obstacle::Failed(format!("Secret {name} (spec.auth.existingSecret) {problem}")))
 }
 
 fn value<'a>(secret: &'a SecretObject, key: &str) -> Option<&'a [u8]> {

@@ -1,4 +1,4 @@
-//! Pure. The status of the custom resource, from what has been seen and planned.
+//! Pure. Derives the status of a KvCluster from the observed state and the plan.
 
 mod copies;
 mod volumes;
@@ -18,27 +18,27 @@ use crate::obstacle::TAKE_BACK;
 use crate::quantity::bytes;
 use crate::view::View;
 
-const NO_ROUTER: &str = "no router is ready; clients reach no server through the Service";
+const NO_ROUTER: &str = "no router is ready, so clients cannot connect; check the router pods";
 
-/// Work that is left beside the ring.
+/// Work that remains on pods and volumes, apart from rebalancing.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub(crate) outdated_pods: usize,
     pub(crate) growing_volumes: usize,
-    /// Whether a StatefulSet or Deployment was just changed, so that the facts do not show it yet.
+    /// Whether a StatefulSet or Deployment was just changed, and the cache does not show it yet.
     pub(crate) is_workload_stale: bool,
 }
 
 impl View<'_> {
-    /// The status as it should be told; the ring document and the attempted moves are not part of
-    /// it. Conditions that hold as before keep their times.
+    /// Builds the status, without the ring document and the attempted moves. Conditions whose
+    /// status is unchanged keep their transition times.
     pub(crate) fn status(
         &self,
         pending: Pending,
         before: &KvClusterStatus,
         now: &Time,
     ) -> KvClusterStatus {
-        // Of those that are asked for: one that leaves may be ready, too.
+        // Count only desired shards: a shard that is leaving may be ready too.
         let ready = self.of_role(ServerRole::Member).filter(|one| one.ready);
         let ready = ready.filter(|one| self.is_wanted(&one.name)).count();
         let (available, progressing) = (self.available(), self.progressing(pending));
@@ -87,7 +87,7 @@ impl View<'_> {
         self.ring.servers.iter().filter(move |one| one.role == role)
     }
 
-    /// Servers that may own something and do not answer, each with the cause.
+    /// Describes the unavailable shards that may own data, each with its cause.
     fn absent(&self) -> Option<String> {
         let listed = self.of_role(ServerRole::Member).chain(self.of_role(ServerRole::Leaving));
         let absent = listed.filter(|one| !one.ready && self.is_listed(&one.name));
@@ -99,25 +99,25 @@ impl View<'_> {
         joined(others.chain(self.without_leader(leaderless.into_iter().map(|one| &one.name))))
     }
 
-    /// Why a server does not answer: its pod knows better than whoever tried to reach it.
+    /// Why a shard is unavailable. Its pod's status is more informative than a connection error.
     fn cause(&self, server: &ServerStatus) -> String {
         if let Some(cause) = self.lacks_leader(&server.name) {
             return cause;
         }
         let Some(pod) = self.facts.pods.get(&server.name) else {
             let set = &self.cluster.name;
-            return format!("has no pod; kubectl events --for statefulset/{set} says why");
+            return format!("has no pod; see kubectl events --for statefulset/{set}");
         };
         match (&pod.trouble, &server.error) {
-            (Some(trouble), _) => format!("does not run: {trouble}"),
-            (None, Some(error)) => format!("does not serve: {error}"),
-            (None, None) => "does not serve yet".to_owned(),
+            (Some(trouble), _) => format!("is not running: {trouble}"),
+            (None, Some(error)) => format!("is not serving: {error}"),
+            (None, None) => "is not serving yet".to_owned(),
         }
     }
 
     fn available(&self) -> Verdict {
         if !self.is_bootstrapped() {
-            let message = self.first_reason("the first ring is being made");
+            let message = self.first_reason("bootstrapping the ring");
             return Verdict::no(reason::BOOTSTRAPPING, message);
         }
         if let Some(loss) = self.loss() {
@@ -129,13 +129,13 @@ impl View<'_> {
         if self.facts.routers_available == 0 {
             return Verdict::no(reason::ROUTERS_UNAVAILABLE, NO_ROUTER);
         }
-        Verdict::yes(reason::ALL_ARCS_SERVED, "every key has a server that answers")
+        Verdict::yes(reason::ALL_ARCS_SERVED, "all shards are serving")
     }
 
     fn progressing(&self, pending: Pending) -> Verdict {
         let Pending { outdated_pods, growing_volumes, is_workload_stale } = pending;
         if !self.is_bootstrapped() {
-            let message = self.first_reason("the first ring is being made");
+            let message = self.first_reason("bootstrapping the ring");
             return Verdict::yes(reason::BOOTSTRAPPING, message);
         }
         if let Some(why) = self.blocked() {
@@ -143,46 +143,46 @@ impl View<'_> {
         }
         if self.is_scaling() {
             let message = match &self.ring.rebalance {
-                Some(open) => format!("{} to {} servers, {}", open.from, open.to, progress(open)),
-                None => self.first_reason(&format!("to {} servers", self.cluster.spec.replicas)),
+                Some(open) => {
+                    format!("scaling from {} to {} shards: {}", open.from, open.to, progress(open))
+                }
+                None => {
+                    self.first_reason(&format!("scaling to {} shards", self.cluster.spec.replicas))
+                }
             };
             return Verdict::yes(reason::SCALING, message);
         }
         if outdated_pods > 0 {
             let all = self.facts.pods.len();
-            let message =
-                format!("{outdated_pods} of {all} server pods are still of an older specification");
+            let message = format!("{outdated_pods} of {all} storage pods still need to be updated");
             return Verdict::yes(reason::ROLLING, message);
         }
         let set = self.facts.stateful_set.as_ref();
         if is_workload_stale || set.is_none_or(|set| set.update_revision.is_none()) {
-            return Verdict::yes(reason::ROLLING, "Kubernetes is taking up the new specification");
+            return Verdict::yes(reason::ROLLING, "waiting for Kubernetes to observe the new spec");
         }
         if let Some(message) = self.copying() {
             return Verdict::yes(reason::COPYING, message);
         }
         if self.is_restarting() {
-            return Verdict::yes(reason::RESTARTING, "a server pod is starting");
+            return Verdict::yes(reason::RESTARTING, "a storage pod is starting");
         }
         if let Some((pod, _)) = self.relocation() {
-            let message = format!("{pod} is restarted, to move it away from another replica");
+            let message = format!("restarting pod {pod} to move it away from another replica");
             return Verdict::yes(reason::RESTARTING, message);
         }
         if !self.facts.are_routers_current {
             let routers = self.cluster.names().router();
-            return Verdict::yes(
-                reason::ROLLING,
-                format!("the Deployment {routers} is rolling out"),
-            );
+            return Verdict::yes(reason::ROLLING, format!("Deployment {routers} is rolling out"));
         }
         if growing_volumes > 0 {
-            let message = format!("{growing_volumes} volumes are growing");
+            let message = format!("expanding {growing_volumes} volumes");
             return Verdict::yes(reason::GROWING_VOLUMES, message);
         }
-        Verdict::no(reason::AS_SPECIFIED, "everything is as specified")
+        Verdict::no(reason::AS_SPECIFIED, "the cluster matches its spec")
     }
 
-    /// The worst problem. Its message begins with what is going to happen to volumes.
+    /// Builds `Degraded` from the worst problem. Its message starts with any volume decisions.
     fn degraded(&self, before: &KvClusterStatus, spread: Option<&Verdict>) -> Verdict {
         let mut worst = self.worst_problem(before, spread);
         if let Some(volumes) = self.volume_decisions() {
@@ -223,31 +223,31 @@ impl View<'_> {
             Some(it) if it.reason == reason::SHARED_MACHINE => Verdict::yes(it.reason, &it.message),
             // `kubectl get` shows this message.
             Some(it) => Verdict::no(reason::AS_SPECIFIED, &it.message),
-            None => Verdict::no(reason::AS_SPECIFIED, "nothing is wrong"),
+            None => Verdict::no(reason::AS_SPECIFIED, "no problems detected"),
         }
     }
 
-    /// A volume that should be larger, and whose driver cannot do it.
+    /// Describes a volume that its driver cannot expand to the desired size.
     fn stuck_volume(&self) -> Option<String> {
         self.facts.claims.iter().find_map(|(server, claim)| {
             let (error, size) = (claim.resize_error.as_ref()?, &claim.capacity);
             let is_small = bytes(size)? < self.cluster.storage_bytes;
-            let told = || format!("the volume of {server} stays at {size}: {error}; {TAKE_BACK}");
+            let told =
+                || format!("cannot expand the {size} volume of {server}: {error}; {TAKE_BACK}");
             is_small.then(told)
         })
     }
 
     fn rebalancing(&self) -> Verdict {
         let Some(open) = &self.ring.rebalance else {
-            return Verdict::no(reason::AT_REST, "no data moves");
+            return Verdict::no(reason::AT_REST, "no rebalance is in progress");
         };
         let Rebalance { from, to, keys_moved, keys_total, .. } = open;
-        let message = format!("{from} to {to} servers: {keys_moved} of {keys_total} keys moved");
+        let message = format!("{from} to {to} shards: {keys_moved} of {keys_total} keys moved");
         Verdict::yes(reason::MOVING, message)
     }
 
-    /// What keeps a change of size from going on, where time alone does not mend it; or puts data
-    /// at risk.
+    /// Describes a problem that blocks scaling and will not resolve itself, or that endangers data.
     fn blocked(&self) -> Option<String> {
         let is_member =
             |server: &str| self.of_role(ServerRole::Member).any(|one| one.name == server);
@@ -276,7 +276,6 @@ impl View<'_> {
             || self.ring.servers.iter().any(|one| one.role != ServerRole::Member)
     }
 
-    /// Whether a pod is on its way back.
     fn is_restarting(&self) -> bool {
         let pods = &self.facts.pods;
         to_i32(pods.len()) != self.cluster.spec.replicas
@@ -284,7 +283,7 @@ impl View<'_> {
     }
 
     fn pod_failure(&self, pod: &str) -> Option<String> {
-        Some(format!("{pod} does not run: {}", self.facts.pods.get(pod)?.trouble.as_ref()?))
+        Some(format!("{pod} is not running: {}", self.facts.pods.get(pod)?.trouble.as_ref()?))
     }
 
     fn first_reason(&self, otherwise: &str) -> String {
@@ -293,20 +292,20 @@ impl View<'_> {
         stuck.or_else(reason).unwrap_or_else(|| otherwise.to_owned())
     }
 
-    /// What is lost, if anything is, and how to accept that.
+    /// Describes any lost data, and how to accept the loss.
     fn loss(&self) -> Option<String> {
         joined(self.ring.lost.iter().map(|lost| {
             let handoff::Server { name: server, incarnation } = &lost.server;
             format!(
-                "the volume {incarnation} of {server} is gone, and with it {:.1} % of the ring. \
-                 Bring it back; or accept that this data is lost: {}",
+                "volume {incarnation} of shard {server} is lost, and with it {:.1} % of the ring. \
+                 Restore the volume, or accept the data loss with: {}",
                 lost.share * 100.0,
                 self.acceptance(server, *incarnation)
             )
         }))
     }
 
-    /// The command with which a person accepts a loss.
+    /// The kubectl command that accepts a data loss.
     fn acceptance(&self, server: &str, loss: Incarnation) -> String {
         let (name, namespace) = (&self.cluster.name, &self.cluster.namespace);
         format!(
@@ -336,7 +335,7 @@ impl View<'_> {
     }
 }
 
-/// A change of the ring, as the status has it.
+/// Converts a rebalance to its representation in the status.
 pub(crate) fn rebalance_status(open: &Rebalance) -> RebalanceStatus {
     let unfinished = open.handoffs.iter().filter(|handoff| !handoff.state.is_over());
     let count = |number: u64| i64::try_from(number).unwrap_or(i64::MAX);
@@ -352,13 +351,13 @@ pub(crate) fn rebalance_status(open: &Rebalance) -> RebalanceStatus {
     }
 }
 
-/// In percent; the totals are estimates, so it stays below 100 until all is done.
+/// Formats progress in percent. The totals are estimates, so it is capped at 99.
 fn progress(open: &Rebalance) -> String {
     let percent = open.bytes_moved.saturating_mul(100).checked_div(open.bytes_total).unwrap_or(0);
     format!("{} %", percent.min(99))
 }
 
-/// Texts one after the other; `None` where there is none.
+/// Joins messages with semicolons. Returns `None` if there are none.
 fn joined(texts: impl Iterator<Item = String>) -> Option<String> {
     texts.reduce(|all, text| format!("{all}; {text}"))
 }

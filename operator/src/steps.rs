@@ -1,5 +1,5 @@
-//! Shell. Carries out the steps of a plan on pods and volume claims. What destroys something is
-//! asked under the identity and version at which the plan saw it, after a live look.
+//! Shell. Executes the steps of a plan on pods and PVCs. Deletions are conditional on the UID that
+//! the plan observed; deleting a PVC also requires the same version and an uncached check.
 
 use crd::{KvCluster, KvClusterStatus, PvcRetention};
 use k8s_openapi::api::apps::v1::StatefulSet;
@@ -16,8 +16,8 @@ use crate::plan::{Replacement, Step};
 use crate::validate::ValidCluster;
 use crate::watches::api;
 
-/// Carries out one step. False where what it was planned from has changed meanwhile: it is to be
-/// looked again.
+/// Executes one step. Returns false if it was skipped because the observed state was outdated or an
+/// eviction was refused, so that it must be planned again.
 pub(crate) async fn take(
     client: &Client,
     cluster: &ValidCluster,
@@ -43,10 +43,10 @@ pub(crate) async fn take(
     };
     match result {
         Err(error) if has_changed(&error) => {
-            tracing::debug!(%step, %error, "it has changed meanwhile");
+            tracing::debug!(%step, %error, "skipped a step because the object has changed");
             Ok(false)
         }
-        // By a quota, or by the storage class.
+        // Rejected by a quota or by the storage class.
         Err(Error::Api(status))
             if matches!(step, Step::GrowClaim { .. }) && matches!(status.code, 403 | 422) =>
         {
@@ -56,8 +56,8 @@ pub(crate) async fn take(
     }
 }
 
-/// With copies a pod that runs is evicted: then the budget keeps a drain from taking another one at
-/// the same moment.
+/// Deletes or evicts a pod. With replication, a running pod is evicted, so that the
+/// PodDisruptionBudget keeps a node drain from evicting another one at the same time.
 async fn replace(
     client: &Client,
     cluster: &ValidCluster,
@@ -67,7 +67,7 @@ async fn replace(
 ) -> Result<bool, Error> {
     let (pods, this) = (api::<Pod>(client, Some(&cluster.namespace)), only(&pod.uid, None));
     if *why == Replacement::Stranded {
-        // Should it still run, it has another volume than its successor, and no vote.
+        // If the pod is still running, it has no vote, and its replacement uses another volume.
         return pods.delete(server, &this.grace_period(0)).await.map(|_| true);
     }
     if *why == Replacement::Broken || *why == Replacement::Outdated && cluster.copies == 1 {
@@ -86,7 +86,7 @@ async fn replace(
     }
 }
 
-/// Changes a claim, if it is still the one and the version that the plan saw.
+/// Patches a PVC if it still has the UID and version that the plan observed.
 async fn patch(
     claims: &Api<PersistentVolumeClaim>,
     claim: &ClaimFacts,
@@ -97,7 +97,8 @@ async fn patch(
     claims.patch(&claim.name, &PatchParams::default(), &Patch::Merge(patch)).await.map(|_| true)
 }
 
-/// After a live look: to be owned by a resource that is being deleted is to be deleted.
+/// Adds or removes the owner reference of a PVC. Checks the live KvCluster first, because a PVC
+/// whose owner is being deleted is garbage-collected.
 async fn own(
     client: &Client,
     cluster: &ValidCluster,
@@ -117,8 +118,8 @@ async fn own(
     patch(&claims, claim, json!({ "metadata": { "ownerReferences": owners } })).await
 }
 
-/// After the last look before a volume goes: the ring document does not list the server, the
-/// StatefulSet does not have it, no pod uses it.
+/// Deletes a retired PVC after a final uncached check that its shard is not in the ring document,
+/// that the StatefulSet excludes its ordinal, and that its pod does not exist.
 async fn delete(
     client: &Client,
     cluster: &ValidCluster,
@@ -144,8 +145,8 @@ async fn delete(
     claims.delete(&claim.name, &parameters).await.map(|_| true)
 }
 
-/// Deletes a claim unless the caches were behind: the user may just have changed the policy or
-/// paused the cluster, and the node may just have returned.
+/// Deletes a PVC unless the caches were stale: the user may have just changed the policy or paused
+/// the cluster, and the node may have just recovered.
 async fn give_up(
     client: &Client,
     cluster: &ValidCluster,
@@ -168,14 +169,14 @@ async fn give_up(
     claims.delete(&claim.name, &only(&claim.uid, Some(&claim.resource_version))).await.map(|_| true)
 }
 
-/// The resource as it is now; `None` if it is on its way out, or another one of its name.
+/// Fetches the KvCluster. Returns `None` if it is terminating or was recreated.
 async fn live(client: &Client, cluster: &ValidCluster) -> Result<Option<KvCluster>, Error> {
     let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await?;
     let stays = live.metadata.deletion_timestamp.is_none();
     Ok(Some(live).filter(|live| stays && live.metadata.uid.as_ref() == Some(&cluster.uid)))
 }
 
-/// Deletes this very object, at this version if one is given, and not another of its name.
+/// Restricts a deletion to the object with this UID and, if given, this resource version.
 fn only(uid: &str, version: Option<&str>) -> DeleteParams {
     let (uid, resource_version) = (Some(uid.to_owned()), version.map(str::to_owned));
     let preconditions = Some(Preconditions { uid, resource_version });

@@ -1,4 +1,4 @@
-//! What the tests of several modules need.
+//! Fixtures that the tests of several modules share.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::validate::ValidCluster;
 use crate::validate::tests::valid;
 use crate::view::View;
 
-/// A client of an API server that answers each method, path and body by a status and a body.
+/// Returns a client whose fake API server maps a method, path and body to a status and a body.
 pub(crate) fn client(
     answer: impl Fn(&str, &str, Value) -> (u16, Value) + Clone + Send + 'static,
 ) -> Client {
@@ -33,22 +33,22 @@ pub(crate) fn client(
     Client::new(service, "default")
 }
 
-/// The answer of an API server that refuses.
+/// An error response from the API server.
 pub(crate) fn refused(code: u16) -> (u16, Value) {
     let reason = if code == 404 { "NotFound" } else { "Conflict" };
     (code, json!({ "kind": "Status", "status": "Failure", "code": code, "reason": reason }))
 }
 
-/// The revision of the pods of a cluster at rest.
+/// The current revision of the storage pods.
 pub(crate) const REVISION: &str = "demo-new";
 
-/// A cluster `demo` as it is seen; every test changes what it is about.
+/// The state of a cluster named `demo`. Each test changes the parts that it is about.
 #[derive(Clone)]
 pub(crate) struct Case {
     pub(crate) cluster: ValidCluster,
     pub(crate) facts: Facts,
     pub(crate) document: Option<RingDocument>,
-    /// The coordinator has taken note of what is wanted, unless it says otherwise.
+    /// The coordinator's status. It has the desired members, unless a test sets others.
     pub(crate) ring: Status,
 }
 
@@ -56,12 +56,12 @@ pub(crate) fn server(ordinal: i32) -> String {
     format!("demo-{ordinal}")
 }
 
-/// Of the volume of `demo-7`: 7.
+/// A fixed incarnation derived from the ordinal: 7 for `demo-7`.
 pub(crate) fn incarnation(server: &str) -> String {
     format!("{:0>32}", server.trim_start_matches("demo-"))
 }
 
-/// So many servers at rest.
+/// A stable, unreplicated cluster with this many shards.
 pub(crate) fn at_rest(servers: i32) -> Case {
     let all: Vec<(String, String)> =
         (0..servers).map(|one| (server(one), incarnation(&server(one)))).collect();
@@ -86,7 +86,7 @@ pub(crate) fn at_rest(servers: i32) -> Case {
     case
 }
 
-/// The same with three copies, and pod N on the machine `mN`. Volumes follow their pods.
+/// A stable, replicated cluster with pod N on node `mN`. Volumes can follow their pods.
 pub(crate) fn with_copies(servers: i32) -> Case {
     let mut case = at_rest(servers);
     (case.cluster.copies, case.facts.copies.are_in_use) = (3, true);
@@ -124,7 +124,7 @@ impl Case {
         machine
     }
 
-    /// All copies in this pod stand so.
+    /// Sets the state of all replicas on this pod.
     pub(crate) fn copies_on(&mut self, pod: &str, standing: Standing) {
         for GroupFacts { copies, n_present, .. } in self.facts.copies.groups.values_mut() {
             copies.hosts.entry(pod.to_owned()).and_modify(|known| *known = standing);
@@ -139,10 +139,10 @@ impl Case {
     }
 
     pub(crate) fn machine(&mut self, name: &str) -> &mut MachineFacts {
-        self.machines().get_mut(name).expect("a machine")
+        self.machines().get_mut(name).expect("a node")
     }
 
-    /// The server runs, is ready, and has a volume.
+    /// Adds a ready shard with its pod and a bound PVC.
     pub(crate) fn run(&mut self, server: &str, role: ServerRole) {
         let pod = PodFacts {
             revision: REVISION.to_owned(),
@@ -170,7 +170,7 @@ impl Case {
     }
 
     pub(crate) fn server(&mut self, server: &str) -> &mut ServerStatus {
-        self.ring.servers.iter_mut().find(|one| one.name == server).expect("a server")
+        self.ring.servers.iter_mut().find(|one| one.name == server).expect("a shard")
     }
 
     pub(crate) fn pod(&mut self, server: &str) -> &mut PodFacts {
@@ -178,7 +178,7 @@ impl Case {
     }
 
     pub(crate) fn claim(&mut self, server: &str) -> &mut ClaimFacts {
-        self.facts.claims.get_mut(server).expect("a claim")
+        self.facts.claims.get_mut(server).expect("a PVC")
     }
 
     pub(crate) fn view<T>(&self, look: impl FnOnce(View<'_>) -> T) -> T {

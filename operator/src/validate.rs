@@ -1,5 +1,5 @@
-//! Pure. From a resource as it is stored to one whose every field can be relied on. The API server
-//! has checked almost all of it, but by the rules of the definition that was installed then.
+//! Pure. Validates a stored KvCluster. The API server has checked almost every field, but against
+//! the CRD that was installed at the time, which may have been an older one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -13,27 +13,27 @@ use ring::{MAX_MEMBERS, MAX_VIRTUAL_NODES};
 
 use crate::quantity::bytes;
 
-/// As the rule of the definition has it: pods and Services are named after the cluster.
+/// The same limit as in the CRD. Pods and Services are named after the cluster.
 const MAX_NAME_LENGTH: usize = 40;
-/// A server keeps as much free, to compact and to delete when its volume is full.
+/// A shard reserves this much space so that it can compact and delete when its volume is full.
 const MIN_STORAGE_BYTES: u128 = 64 << 20;
 
-/// A cluster that can be built.
+/// A KvCluster that has passed validation.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ValidCluster {
     pub(crate) name: String,
     pub(crate) namespace: String,
-    /// Of the resource.
+    /// The `metadata.uid` of the KvCluster.
     pub(crate) uid: String,
-    /// Of the specification.
+    /// The `metadata.generation` of the KvCluster.
     pub(crate) generation: Option<i64>,
-    /// By which its volumes are known.
+    /// The ID that identifies the cluster's volumes.
     pub(crate) id: ClusterId,
-    /// What `spec.storage.size` comes to.
+    /// `spec.storage.size` in bytes.
     pub(crate) storage_bytes: u128,
-    /// The replication factor: `spec.copies`, or what the cluster has where that is absent.
+    /// The replication factor: `spec.copies`, or the current one if that is not set.
     pub(crate) copies: usize,
-    /// Always with an image.
+    /// The spec, with `image` always set.
     pub(crate) spec: KvClusterSpec,
 }
 
@@ -42,12 +42,12 @@ impl ValidCluster {
         Names(&self.name)
     }
 
-    /// The servers that are asked for, by number.
+    /// The names of the desired shards, in ordinal order.
     pub(crate) fn servers(&self) -> Vec<String> {
         (0..self.spec.replicas).map(|number| self.names().server(number)).collect()
     }
 
-    /// Whether this is one of them.
+    /// Whether this is the name of a desired shard.
     pub(crate) fn wants(&self, server: &str) -> bool {
         self.names().ordinal(server).is_some_and(|ordinal| ordinal < self.spec.replicas)
     }
@@ -57,24 +57,25 @@ impl ValidCluster {
         Duration::from_secs(self.spec.replace_after_seconds.unsigned_abs().into())
     }
 
-    /// Settles the replication factor where `spec.copies` is absent. A field goes missing when a
-    /// Helm value is not repeated or an older CRD prunes it, and that must not delete replicas.
+    /// Keeps the current replication factor if `spec.copies` is not set. The field goes missing
+    /// when a Helm value is not repeated or an older CRD prunes it, and that must not delete
+    /// replicas.
     ///
     /// # Errors
-    /// There are too few pods to keep the replicas; what to change.
+    /// There are too few pods to keep the replicas. The message says what to change.
     pub(crate) fn keep_copies(&mut self, is_replicated: bool) -> Result<(), String> {
         if self.spec.copies.is_some() || !is_replicated {
             return Ok(());
         }
         self.copies = 3;
         (self.spec.replicas >= 3).then_some(()).ok_or_else(|| {
-            "the cluster keeps its three copies while spec.copies is absent: set replicas to 3 or \
-             more, or copies to 1"
+            "spec.copies is not set, so the cluster keeps three replicas of each shard; set \
+             spec.replicas to at least 3, or spec.copies to 1"
                 .to_owned()
         })
     }
 
-    /// The resource as an owner: what it owns goes with it.
+    /// An owner reference to the KvCluster.
     pub(crate) fn as_owner(&self) -> OwnerReference {
         OwnerReference {
             api_version: KvCluster::api_version(&()).into_owned(),
@@ -86,10 +87,10 @@ impl ValidCluster {
     }
 }
 
-/// Reads a resource whole. The image is that of pods whose cluster names none.
+/// Validates a KvCluster. `own_image` is the default for `spec.image`.
 ///
 /// # Errors
-/// The specification cannot be carried out; what to change.
+/// The name or the spec is invalid. The message says what to change.
 pub(crate) fn validate(
     cluster: &KvCluster,
     id: ClusterId,
@@ -102,10 +103,11 @@ pub(crate) fn validate(
     check_secret(&spec, Names(&name))?;
     let image = spec.image.get_or_insert_with(|| own_image.to_owned());
     if image.is_empty() || image.contains(char::is_whitespace) {
-        let why = "image is empty or has spaces: change it, or leave it out for the operator's own";
+        let why =
+            "spec.image is empty or has spaces; fix it, or omit it to use the operator's image";
         return Err(why.to_owned());
     }
-    // Pods have them as a map.
+    // A pod's pull secrets are keyed by name, so they must be unique.
     let mut named = BTreeSet::new();
     spec.image_pull_secrets.retain(|one| !one.name.is_empty() && named.insert(one.name.clone()));
     Ok(ValidCluster {
@@ -131,9 +133,9 @@ fn check_name(name: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "the name {name:?} cannot be that of Services and pods: create a KvCluster with at most \
-         {MAX_NAME_LENGTH} small letters, digits and hyphens, beginning with a letter, not ending \
-         in -nodes or -router"
+        "the name {name:?} is not valid for Services and pods; create a KvCluster whose name has \
+         at most {MAX_NAME_LENGTH} lowercase letters, digits and hyphens, starts with a letter, \
+         and does not end in a hyphen, -nodes or -router"
     ))
 }
 
@@ -142,7 +144,7 @@ fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
     let rate = spec.rebalance.max_bytes_per_second.unwrap_or(i64::MAX);
     let copies = spec.copies.unwrap_or(1);
     if ![1, 3].contains(&copies) {
-        return Err(format!("copies is {copies}: change it to 1 or 3"));
+        return Err(format!("spec.copies is {copies}; set it to 1 or 3"));
     }
     for (field, value, min, max) in [
         ("replicas", spec.replicas.into(), copies.into(), most_servers),
@@ -153,7 +155,7 @@ fn check_ranges(spec: &KvClusterSpec) -> Result<(), String> {
         ("rebalance.maxBytesPerSecond", rate, 1024, i64::MAX),
     ] {
         if !(min..=max).contains(&value) {
-            return Err(format!("{field} is {value}: change it to {min} to {max}"));
+            return Err(format!("spec.{field} is {value}; set it between {min} and {max}"));
         }
     }
     Ok(())
@@ -163,17 +165,17 @@ fn check_secret(spec: &KvClusterSpec, names: Names<'_>) -> Result<(), String> {
     let ours = ["".to_owned(), names.auth_secret(), names.internal_secret()];
     match spec.auth.as_ref().and_then(|auth| auth.existing_secret.as_ref()) {
         Some(secret) if ours.contains(secret) => Err(format!(
-            "auth.existingSecret is {secret:?}: name a Secret of yours, or leave it out"
+            "spec.auth.existingSecret is {secret:?}; name a Secret of your own, or omit the field"
         )),
         _ => Ok(()),
     }
 }
 
 fn storage_bytes(size: &str) -> Result<u128, String> {
-    let wrong = |remedy| format!("storage.size is {size:?}: change it to {remedy}");
+    let wrong = |remedy| format!("spec.storage.size is {size:?}; set it to {remedy}");
     let bytes = bytes(size).ok_or_else(|| wrong("a number with a suffix, such as 10Gi"))?;
     if bytes < MIN_STORAGE_BYTES {
-        return Err(wrong("at least 64Mi, better several Gi"));
+        return Err(wrong("at least 64Mi, preferably several Gi"));
     }
     Ok(bytes)
 }

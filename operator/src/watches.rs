@@ -1,5 +1,5 @@
-//! Shell. What the operator watches, kept in memory: everything that carries the label of a
-//! cluster. A change of any of it has its cluster looked at.
+//! Shell. Watches and caches every object that has a cluster's label. A change to any of them
+//! triggers a reconcile of that cluster.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -26,13 +26,13 @@ use serde::de::DeserializeOwned;
 
 use crate::facts::{ClaimFacts, Facts, PodFacts, SetFacts, is_rolled_out};
 
-/// The custom resource; one that cannot be read does not keep the others from being read.
+/// A KvCluster, guarded so that one that fails to parse does not break the watch for the others.
 pub(crate) type Cluster = DeserializeGuard<KvCluster>;
 
-/// Clusters that are to be looked at.
+/// The streams of clusters to reconcile.
 pub(crate) type Triggers = SelectAll<BoxStream<'static, ObjectRef<Cluster>>>;
 
-/// Everything of all clusters in one scope.
+/// The cached objects of all clusters in one namespace, or in all namespaces.
 pub(crate) struct Watched {
     stateful_sets: Store<StatefulSet>,
     deployments: Store<Deployment>,
@@ -45,12 +45,11 @@ pub(crate) struct Watched {
     pub(crate) synced: Shared<BoxFuture<'static, ()>>,
 }
 
-/// For each kind, by its name: looks up the metadata of an object by namespace and name.
+/// Maps each kind to a function that looks up an object's metadata by namespace and name.
 type Kinds = BTreeMap<String, Box<dyn Fn(&str, &str) -> Option<ObjectMeta> + Send + Sync>>;
 
 impl Watched {
-    /// Begins to watch one namespace or all; the streams have to be polled for the stores to be
-    /// filled.
+    /// Starts watching one namespace or all. The caches fill only while the triggers are polled.
     pub(crate) fn new(client: &Client, namespace: Option<&str>) -> (Self, Triggers) {
         let (triggers, kinds, waiters) = (Triggers::new(), Kinds::new(), Vec::new());
         let mut watches = Watches { client, namespace, triggers, kinds, waiters };
@@ -72,12 +71,12 @@ impl Watched {
         (watched, watches.triggers)
     }
 
-    /// What every object has, of the one of that kind and name.
+    /// The cached metadata of an object.
     pub(crate) fn metadata(&self, kind: &str, namespace: &str, name: &str) -> Option<ObjectMeta> {
         self.kinds.get(kind)?(namespace, name)
     }
 
-    /// What is there of one cluster.
+    /// The observed state of one cluster, from the caches.
     pub(crate) fn facts(&self, namespace: &str, cluster: &str) -> Facts {
         let names = Names(cluster);
         let set = self.stateful_sets.get(&ObjectRef::new(cluster).within(namespace));
@@ -117,7 +116,6 @@ impl Watched {
     }
 }
 
-/// All objects of that kind that belong to this cluster.
 fn of_cluster<K>(store: &Store<K>, namespace: &str, cluster: &str) -> Vec<Arc<K>>
 where
     K: Resource<DynamicType = ()> + Clone + 'static,
@@ -128,7 +126,7 @@ where
     })
 }
 
-/// The API of a kind in one namespace or all.
+/// The API of a kind, for one namespace or for all.
 pub(crate) fn api<K>(client: &Client, namespace: Option<&str>) -> Api<K>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope>,
@@ -139,7 +137,7 @@ where
     }
 }
 
-/// Watches that begin.
+/// Collects the triggers, lookups and waiters of the watches as they are started.
 struct Watches<'a> {
     client: &'a Client,
     namespace: Option<&'a str>,
@@ -179,9 +177,7 @@ impl Watches<'_> {
 }
 
 fn cluster_of<K: Resource>(object: watcher::Result<K>) -> Option<ObjectRef<Cluster>> {
-    let object = object.inspect_err(
-        |error| tracing::warn!(%error, "a watch was interrupted; it is taken up again"),
-    );
+    let object = object.inspect_err(|error| tracing::warn!(%error, "a watch failed; retrying"));
     let object = object.ok()?;
     let cluster = object.labels().get(CLUSTER_LABEL)?;
     Some(ObjectRef::new(cluster).within(&object.namespace()?))

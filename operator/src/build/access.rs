@@ -1,4 +1,4 @@
-//! Pure. What servers and routers may do at the API server: as little as they need.
+//! Pure. The least-privilege ServiceAccounts, Roles and RoleBindings of storage pods and routers.
 
 use crd::GROUP;
 use crd::names::Component;
@@ -9,13 +9,13 @@ use serde_json::{Value, json};
 use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
-/// A server reads the ring document. A host of copies follows where the others are.
+/// Storage pods read the ring document. With replication, they also watch their peers' addresses.
 pub(super) fn of_nodes(cluster: &ValidCluster, has_copies: bool) -> [Manifest; 3] {
     let rules = [own_resource(cluster, &["get"])].into_iter().chain(has_copies.then(slices));
     access(cluster, Component::Node, &rules.collect())
 }
 
-/// A router follows the ring document and where the servers are.
+/// Routers watch the ring document and the addresses of the storage pods.
 pub(super) fn of_routers(cluster: &ValidCluster) -> [Manifest; 3] {
     let rules = json!([own_resource(cluster, &["get", "list", "watch"]), slices()]);
     access(cluster, Component::Router, &rules)
@@ -38,7 +38,6 @@ fn own_resource(cluster: &ValidCluster, verbs: &[&str]) -> Value {
     })
 }
 
-/// An account, and what it may do.
 fn access(cluster: &ValidCluster, component: Component, rules: &Value) -> [Manifest; 3] {
     let name = cluster.names().account(component);
     let metadata = || metadata(cluster, component, name.clone());

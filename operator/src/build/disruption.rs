@@ -1,4 +1,4 @@
-//! Pure. How many pods a drain may take at a time.
+//! Pure. The PodDisruptionBudgets, which limit how many pods a node drain may evict at once.
 
 use crd::names::Component;
 use k8s_openapi::api::policy::v1::PodDisruptionBudget;
@@ -10,12 +10,13 @@ use crate::validate::ValidCluster;
 
 const POD_NAME: &str = "statefulset.kubernetes.io/pod-name";
 
-/// One server at a time: its part of the ring is not answered for until it is back.
+/// Without replication, allows one eviction at a time: a shard is unavailable while its pod is
+/// down.
 ///
-/// None at all while one of them starts: an eviction would have it read its volume from the
-/// beginning. Of the policies that Kubernetes has, none spares a pod that is not ready where the
-/// budget allows a pod to be away, so it allows none then. One that is not ready for another
-/// reason, such as a broken one, may always go, or its machine could not be drained.
+/// Allows none while a pod is starting, because an eviction would restart its recovery. No eviction
+/// policy protects an unready pod while the budget allows a disruption, so the budget drops to
+/// zero. A pod that is unready for any other reason can always be evicted; otherwise it would block
+/// the drain of its node.
 pub(super) fn of_nodes(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Manifest {
     if !facts.copies.groups.is_empty() {
         return of_hosts(cluster, facts, n_pods);
@@ -25,13 +26,15 @@ pub(super) fn of_nodes(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Ma
     budget(cluster, Component::Node, away, unhealthy)
 }
 
-/// One pod at a time while every group is complete, which holds without the operator, too: a pod
-/// is not ready before its copies are. Else none, but for those that are left out by name.
+/// With replication, allows one eviction at a time while all replicas are in sync. This holds even
+/// if the operator is down, because a pod is not ready until its replicas are. Otherwise, only pods
+/// that the selector excludes by name can be evicted.
 fn of_hosts(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Manifest {
     let pods: Vec<String> = (0..n_pods).map(|number| cluster.names().server(number)).collect();
     let (mut spare, mut selector) = (spare(facts, &pods), selector(cluster, Component::Node));
     let n_away = spare.len() + usize::from(facts.copies.are_complete());
-    // One that is not ready may go anyway, and is guarded again should the operator end now.
+    // An unready pod is evictable anyway. Keeping it selected protects it if the operator stops
+    // now.
     let is_unready =
         |it: &&str| facts.pods.get(*it).is_none_or(|it| !it.is_ready || it.is_terminating);
     if let Some(first) = spare.iter().position(is_unready).filter(|_| n_away == spare.len()) {
@@ -49,8 +52,9 @@ fn of_hosts(cluster: &ValidCluster, facts: &Facts, n_pods: i32) -> Manifest {
     with_spec(cluster, Component::Node, &spec)
 }
 
-/// Pods that may all go at once, and leave each group its majority: those that do not answer, and
-/// while some group is not complete, those that are unwell or must leave their machine or volume.
+/// Returns pods that can all be evicted at once without costing any group its quorum. Candidates
+/// are unreachable pods and, while some group is degraded, pods that have an unhealthy replica, a
+/// cordoned node or a terminating PVC.
 fn spare<'a>(facts: &'a Facts, pods: &'a [String]) -> Vec<&'a str> {
     let (copies, are_complete) = (&facts.copies, facts.copies.are_complete());
     let is_meant = |pod: &&str| {
@@ -70,7 +74,7 @@ fn spare<'a>(facts: &'a Facts, pods: &'a [String]) -> Vec<&'a str> {
     spare
 }
 
-/// One router at a time, be it the only one; one that is not ready serves nobody and may always go.
+/// Allows one router eviction at a time, even of the only router. Unready routers are evictable.
 pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
     budget(cluster, Component::Router, 1, "AlwaysAllow")
 }

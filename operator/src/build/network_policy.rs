@@ -1,5 +1,5 @@
-//! Pure. Who may connect to servers and routers, where the network enforces it. Kubelet's probes
-//! come from the machine itself, which network plugins let through.
+//! Pure. The NetworkPolicies of storage pods and routers. Kubelet probes need no rule, because
+//! network plugins allow traffic from a pod's own node.
 
 use crd::names::{
     COPY_PORTS, Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT,
@@ -11,8 +11,9 @@ use serde_json::{Value, json};
 use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
-/// Data from routers and servers of this cluster; administration and handoffs from its servers and
-/// the operator alone. With copies, routers also ask the pods who leads.
+/// Allows data traffic from the cluster's routers and storage pods, and admin and handoff traffic
+/// from its storage pods and the operator. With replication, routers also poll the pods for
+/// leaders.
 pub(super) fn of_nodes(
     cluster: &ValidCluster,
     operator_namespace: &str,
@@ -20,7 +21,7 @@ pub(super) fn of_nodes(
 ) -> Manifest {
     let nodes = json!({ "podSelector": selector(cluster, Component::Node) });
     let routers = json!({ "podSelector": selector(cluster, Component::Router) });
-    // The chart labels its pods so.
+    // The pod label is set by the operator's Helm chart.
     let namespace = json!({ "kubernetes.io/metadata.name": operator_namespace });
     let operator = json!({
         "namespaceSelector": { "matchLabels": namespace },
@@ -44,7 +45,7 @@ pub(super) fn of_nodes(
     policy(cluster, Component::Node, &rules.into())
 }
 
-/// Anybody: what a client may do is decided by its password, and by policies of the namespace.
+/// Allows all clients. Access control is left to the password and to the namespace's own policies.
 pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
     let rules = json!([{ "ports": ports(&[ROUTER_RESP_PORT, ROUTER_HTTP_PORT]) }]);
     policy(cluster, Component::Router, &rules)

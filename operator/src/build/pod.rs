@@ -1,5 +1,5 @@
-//! Pure. What the pods of servers and routers have in common: who they run as, where they run, how
-//! they are watched, and the secrets that they see.
+//! Pure. The parts of the pod template that storage pods and routers share: security context,
+//! scheduling, probes and Secret mounts.
 
 use std::iter;
 
@@ -14,24 +14,23 @@ use crate::facts::ZONE;
 use crate::scheduling::resources;
 use crate::validate::ValidCluster;
 
-/// Ports by name, in pods and Services.
+/// Port names, used in pods and Services.
 pub(super) const RESP: &str = "resp";
 pub(super) const HTTP: &str = "http";
 pub(super) const PEER: &str = "peer";
 
-/// Nobody in particular; the image has the same.
+/// The non-root UID, which matches the image's.
 const USER: i64 = 65532;
-/// In-flight commands are finished, and a server flushes.
+/// Leaves time to finish in-flight commands and to flush the store.
 const GRACE_SECONDS: i64 = 60;
 const HOSTNAME: &str = "kubernetes.io/hostname";
 const SECRETS_DIRECTORY: &str = "/etc/ringkv";
 
-/// A secret in a pod: its volume, its Secret, and the one key of it, which is also the name of the
-/// file. No other key of a user's Secret gets into the pod.
+/// The volume name, Secret name and key of a mounted Secret. The key is also the file name. No
+/// other key of a user's Secret is exposed to the pod.
 type MountedSecret = (&'static str, String, &'static str);
 
-/// The template of such pods, with a container that has name, arguments, ports, probes and mounts
-/// of its own.
+/// Builds a pod template. `container` supplies the name, arguments, ports, probes and mounts.
 pub(super) fn template(
     cluster: &ValidCluster,
     component: Component,
@@ -62,7 +61,7 @@ pub(super) fn template(
     })
 }
 
-/// The subcommand with its options, the limits that a user has set, and the files of the secrets.
+/// Builds the container's arguments: the subcommand, options, configured limits and secret files.
 pub(super) fn arguments<const N: usize>(
     cluster: &ValidCluster,
     subcommand: &str,
@@ -80,17 +79,17 @@ pub(super) fn arguments<const N: usize>(
     iter::once(subcommand.to_owned()).chain(all).collect()
 }
 
-/// At every address of the pod, of whichever family the cluster has.
+/// The wildcard listen address, which accepts both IPv4 and IPv6.
 pub(super) fn everywhere(port: u16) -> String {
     format!("[::]:{port}")
 }
 
-/// Listens there.
+/// Builds a container port.
 pub(super) fn port(name: &str, number: u16) -> Value {
     json!({ "name": name, "containerPort": number, "protocol": "TCP" })
 }
 
-/// Asks every so many seconds, and believes so many failures in a row.
+/// Builds an HTTP probe that runs every `period` seconds, with a threshold of `failures`.
 pub(super) fn probe(path: &str, period: u32, failures: u32) -> Value {
     json!({
         "httpGet": { "path": path, "port": HTTP },
@@ -100,7 +99,6 @@ pub(super) fn probe(path: &str, period: u32, failures: u32) -> Value {
     })
 }
 
-/// The container with what all have.
 fn contained(cluster: &ValidCluster, settings: &PodSettings, mut container: Value) -> Value {
     let mounts = secrets(cluster).into_iter().map(|(volume, ..)| {
         let path = format!("{SECRETS_DIRECTORY}/{volume}");
@@ -121,10 +119,10 @@ fn contained(cluster: &ValidCluster, settings: &PodSettings, mut container: Valu
     container
 }
 
-/// What the restricted Pod Security Standard asks for. A volume's files are given to the group once
-/// and not at each start, which takes long on many files.
+/// Meets the restricted Pod Security Standard. `OnRootMismatch` avoids changing the ownership of a
+/// volume's files at every start, which is slow when there are many.
 fn security_context(settings: &PodSettings) -> Value {
-    // OpenShift refuses any fixed user, so there has to be a way to have none.
+    // OpenShift rejects any fixed UID, so a user-supplied security context removes the default.
     let user = settings.security_context.is_none().then_some(USER);
     let restricted = json!({
         "runAsNonRoot": true,
@@ -137,7 +135,7 @@ fn security_context(settings: &PodSettings) -> Value {
     overlay(restricted, &settings.security_context)
 }
 
-/// The user's affinity. Unless it has an anti-affinity, pods of one kind prefer different nodes.
+/// The user's affinity. Unless it has an anti-affinity, pods of a component prefer different nodes.
 fn affinity(cluster: &ValidCluster, component: Component, settings: &PodSettings) -> Value {
     let term = json!({ "labelSelector": selector(cluster, component), "topologyKey": HOSTNAME });
     let apart = json!({ "podAntiAffinity": {
@@ -148,7 +146,7 @@ fn affinity(cluster: &ValidCluster, component: Component, settings: &PodSettings
     overlay(apart, &settings.affinity)
 }
 
-/// An object of defaults, in which each field that the user has given replaces ours.
+/// Overrides the top-level fields of `defaults` with those that the user has set.
 fn overlay(mut defaults: Value, given: impl Serialize) -> Value {
     if let (Value::Object(fields), Value::Object(given)) = (&mut defaults, json!(given)) {
         fields.extend(given);
@@ -156,15 +154,16 @@ fn overlay(mut defaults: Value, given: impl Serialize) -> Value {
     defaults
 }
 
-/// Appends to a list, which is null while it is empty.
+/// Appends to a JSON array, which is null while it is empty.
 fn extend(list: &mut Value, items: impl IntoIterator<Item = impl Serialize>) {
     let mut all = list.as_array().cloned().unwrap_or_default();
     all.extend(items.into_iter().map(|item| json!(item)));
     *list = given(all);
 }
 
-/// As given, or over machines and zones where possible. A selector that is left out or empty would
-/// select no pod or all pods: the constraint would do nothing, or the wrong thing.
+/// The user's topology spread constraints, or a best-effort spread over nodes and zones. A missing
+/// or empty label selector would match no pods or all pods, so the component's selector replaces
+/// it.
 fn spread(cluster: &ValidCluster, component: Component, settings: &PodSettings) -> Value {
     let over =
         |key| json!({ "topologyKey": key, "maxSkew": 1, "whenUnsatisfiable": "ScheduleAnyway" });
@@ -189,8 +188,8 @@ fn secrets(cluster: &ValidCluster) -> Vec<MountedSecret> {
     iter::once(("internal", names.internal_secret(), TOKEN)).chain(auth).collect()
 }
 
-/// Readable by the pod's fsGroup. Without one the files belong to root, and have to be readable by
-/// every user of the container.
+/// Mounts a Secret so that the pod's fsGroup can read it. Without an fsGroup the files belong to
+/// root, so they must be world-readable.
 fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Value {
     let has_group = settings.security_context.as_ref().is_none_or(|it| it.fs_group.is_some());
     let mode = if has_group { 0o440 } else { 0o444 };
@@ -201,7 +200,7 @@ fn volume((volume, secret, key): &MountedSecret, settings: &PodSettings) -> Valu
     })
 }
 
-/// What a user has given; null if that is nothing, so that the field is left out.
+/// Serializes a user setting, mapping empty lists and maps to null so that the field is omitted.
 fn given(value: impl Serialize) -> Value {
     let value = json!(value);
     let is_empty =

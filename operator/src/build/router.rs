@@ -1,4 +1,4 @@
-//! Pure. The routers.
+//! Pure. The Deployment of the routers.
 
 use crd::names::{Component, ROUTER_HTTP_PORT, ROUTER_RESP_PORT};
 use k8s_openapi::api::apps::v1::Deployment;
@@ -8,8 +8,7 @@ use super::pod::{self, HTTP, RESP, everywhere, port, probe};
 use super::{Manifest, manifest, metadata, selector};
 use crate::validate::ValidCluster;
 
-/// How long a router that ends still takes connections: until it has gone from the Service
-/// everywhere.
+/// How long a terminating router keeps accepting connections while its endpoint is being removed.
 const DRAIN_DELAY_MS: u32 = 5_000;
 
 pub(super) fn build(cluster: &ValidCluster) -> Manifest {
@@ -33,7 +32,7 @@ pub(super) fn build(cluster: &ValidCluster) -> Manifest {
         "replicas": router.replicas,
         "revisionHistoryLimit": 3,
         "selector": selector(cluster, Component::Router),
-        // A new router is ready before an old one goes.
+        // A new router must be ready before an old one is terminated.
         "strategy": {
             "type": "RollingUpdate",
             "rollingUpdate": { "maxSurge": 1, "maxUnavailable": 0 },

@@ -1,4 +1,4 @@
-//! Pure. The secrets of a cluster. Their values are drawn once, by the caller, and never rewritten.
+//! Pure. The Secrets of a cluster. The caller generates their values once; they never change.
 
 use std::collections::BTreeMap;
 
@@ -9,12 +9,12 @@ use k8s_openapi::api::core::v1::Secret;
 use super::metadata;
 use crate::validate::ValidCluster;
 
-/// The key of what operator, servers and routers show each other, and its file in a pod.
+/// The Secret key and file name of the token that the cluster's components authenticate with.
 pub(crate) const TOKEN: &str = "token";
-/// The key of what clients show, in a user's own Secret as well, and its file in a pod.
+/// The Secret key and file name of the client password, also in a user-supplied Secret.
 pub(crate) const PASSWORD: &str = "password";
 
-/// The Secret of the token or the password, with that value.
+/// Builds the Secret that holds `value` under `key`, which is [`TOKEN`] or [`PASSWORD`].
 pub(crate) fn secret(cluster: &ValidCluster, key: &str, value: &str) -> Secret {
     let (component, name) = match key {
         TOKEN => (Component::Node, cluster.names().internal_secret()),

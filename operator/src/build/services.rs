@@ -1,4 +1,4 @@
-//! Pure. Where clients find the routers, and routers and servers the servers.
+//! Pure. The client Service of the routers, and the headless Service of the storage pods.
 
 use crd::names::{
     Component, NODE_HTTP_PORT, NODE_PEER_PORT, NODE_RESP_PORT, ROUTER_HTTP_PORT, ROUTER_RESP_PORT,
@@ -10,7 +10,7 @@ use super::pod::{HTTP, PEER, RESP};
 use super::{Manifest, manifest, metadata};
 use crate::validate::ValidCluster;
 
-/// One address for the routers that are ready; where there are two families, one of each.
+/// Builds the Service that clients connect to. It is dual-stack if Kubernetes supports that.
 pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
     let service = &cluster.spec.router.service;
     let mut metadata = metadata(cluster, Component::Router, cluster.name.clone());
@@ -24,8 +24,9 @@ pub(super) fn of_routers(cluster: &ValidCluster) -> Manifest {
     manifest::<Service>(metadata, json!({ "spec": spec }))
 }
 
-/// An address for each server, ready or not: a server that recovers is asked how far it is, and one
-/// that is not a member yet is handed its part. Of one family: a server needs one address.
+/// Builds the headless Service. It includes unready pods, because a recovering shard reports its
+/// progress and a joining shard receives handoffs. It is single-stack: a pod needs only one
+/// address.
 pub(super) fn of_nodes(cluster: &ValidCluster) -> Manifest {
     let ports =
         [port(RESP, NODE_RESP_PORT), port(HTTP, NODE_HTTP_PORT), port(PEER, NODE_PEER_PORT)];

@@ -1,5 +1,5 @@
-//! Pure. The StatefulSet of the servers. The operator decides how many pods there are and replaces
-//! them one at a time; the StatefulSet makes pods and claims, and gives each server its own.
+//! Pure. The StatefulSet of the storage pods. The operator decides how many pods there are and
+//! replaces them one at a time; the StatefulSet controller creates each pod and its PVC.
 
 use crd::Durability;
 use crd::names::{
@@ -15,13 +15,13 @@ use crate::facts::SetFacts;
 use crate::validate::ValidCluster;
 
 const DATA_DIRECTORY: &str = "/data";
-/// Half an hour, by every two seconds, to recover what a volume holds.
+/// Allows 30 minutes, at one probe every two seconds, to recover the data on a volume.
 const START_FAILURES: u32 = 900;
 
 pub(super) fn build(cluster: &ValidCluster, found: Option<&SetFacts>, pods: i32) -> Manifest {
     let mut metadata = metadata(cluster, Component::Node, cluster.name.clone());
-    // How many pods there shall be follows from how many there were: an older number would bring
-    // back pods that have gone.
+    // The desired pod count is derived from the observed one. Applying it to a newer StatefulSet
+    // could bring back pods that were removed.
     metadata.resource_version = found.and_then(|set| set.resource_version.clone());
     let size = found.and_then(|set| set.claim_size.as_ref()).unwrap_or(&cluster.spec.storage.size);
     let node = &cluster.spec.node;
@@ -34,9 +34,8 @@ pub(super) fn build(cluster: &ValidCluster, found: Option<&SetFacts>, pods: i32)
         "revisionHistoryLimit": 3,
         "selector": selector(cluster, Component::Node),
         "template": pod::template(cluster, Component::Node, &node.pod, container(cluster)),
-        // A claim never goes because there are fewer pods, or because somebody deletes the
-        // StatefulSet: the operator deletes it, by its UID, once its server has handed over
-        // everything, or has it owned by the cluster.
+        // Neither scaling down nor deleting the StatefulSet may delete a PVC. The operator deletes
+        // it by UID once its shard has handed off all data, or makes the KvCluster its owner.
         "persistentVolumeClaimRetentionPolicy": { "whenScaled": "Retain", "whenDeleted": "Retain" },
         "volumeClaimTemplates": [claim(cluster, size)],
     });
@@ -70,15 +69,15 @@ fn container(cluster: &ValidCluster) -> Value {
             [port(RESP, NODE_RESP_PORT), port(HTTP, NODE_HTTP_PORT), port(PEER, NODE_PEER_PORT)],
         "startupProbe": probe("/healthz", 2, START_FAILURES),
         "readinessProbe": probe("/readyz", 2, 2),
-        // A minute: a server that is slow under load is not made faster by a restart.
+        // Tolerates a minute of failures: a restart does not help a pod that is slow under load.
         "livenessProbe": probe("/healthz", 10, 6),
         "volumeMounts": [{ "name": DATA_VOLUME, "mountPath": DATA_DIRECTORY }],
     })
 }
 
-/// It can never change, so it carries what never does: no label besides those that claims are found
-/// by, and the size that it was made with, from which claims then grow. ReadWriteOnce, as not every
-/// class knows ReadWriteOncePod: that no two servers use one volume is seen to by a lock in it.
+/// Builds the PVC template. It is immutable, so it has only the labels that identify the PVCs, and
+/// the initial size; PVCs are expanded individually. Not every storage class supports
+/// ReadWriteOncePod, so a lock on the volume keeps two processes from using it.
 fn claim(cluster: &ValidCluster, size: &str) -> Value {
     json!({
         "apiVersion": "v1",

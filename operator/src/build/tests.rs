@@ -1,5 +1,5 @@
-//! Pure. The objects of a small cluster and of one that sets everything, whole; and what has to
-//! hold for all of them.
+//! Pure. Snapshots of the objects of a default and a fully configured cluster, and the invariants
+//! that hold for all objects.
 
 use k8s_openapi::api::apps::v1::{Deployment, StatefulSet};
 use k8s_openapi::api::core::v1::{Service, ServiceAccount};
@@ -20,13 +20,11 @@ fn build_with(spec: &Value, facts: &Facts) -> Vec<Manifest> {
     objects(&valid(spec), facts, 5, "ringkv-system")
 }
 
-/// The object of that kind and name, whole.
 fn find(objects: &[Manifest], kind: &str, name: &str) -> Value {
     let is_it = |one: &&Manifest| one.kind.kind == kind && one.object.name_any() == name;
-    json!(objects.iter().find(is_it).expect("it is there").object)
+    json!(objects.iter().find(is_it).expect("the object exists").object)
 }
 
-/// One object of the cluster with that specification.
 fn build(spec: &Value, kind: &str, name: &str) -> Value {
     find(&build_with(spec, &Facts::default()), kind, name)
 }
@@ -35,7 +33,7 @@ fn yaml(object: &Value) -> String {
     serde_saphyr::to_string(object).expect("YAML")
 }
 
-/// Everything about pods that a user can say.
+/// Every pod setting that a user can configure.
 fn settings() -> Value {
     json!({
         "resources": { "requests": { "cpu": "2" }, "limits": { "memory": "4Gi" } },
@@ -50,7 +48,7 @@ fn settings() -> Value {
         "tolerations": [{ "key": "spot", "operator": "Exists" }],
         "nodeSelector": { "disk": "ssd" },
         "priorityClassName": "high",
-        // The definition refuses the second one, but an older one may not have.
+        // The CRD rejects the second label, but an older CRD may have accepted it.
         "labels": { "team": "storage", "ringkv.dev/cluster": "other" },
         "annotations": { "example.com/note": "x" },
         "securityContext": { "runAsUser": 1000, "fsGroup": 1000 },
@@ -113,7 +111,7 @@ fn secrets() {
 }
 
 #[test]
-fn everything_that_a_user_says_is_there() {
+fn every_configured_setting_is_applied() {
     let objects = build_with(&everything(), &Facts::default());
     insta::assert_snapshot!("all_set_servers", yaml(&find(&objects, "StatefulSet", "demo")));
     insta::assert_snapshot!("all_set_routers", yaml(&find(&objects, "Deployment", "demo-router")));
@@ -121,7 +119,7 @@ fn everything_that_a_user_says_is_there() {
 }
 
 #[test]
-fn no_server_is_evicted_while_one_starts() {
+fn no_storage_pod_is_evicted_while_one_is_starting() {
     let budget = |is_ready| {
         let pod = PodFacts { is_ready, ..PodFacts::default() };
         let facts = Facts { pods: [("demo-0".to_owned(), pod)].into(), ..Facts::default() };
@@ -134,7 +132,7 @@ fn no_server_is_evicted_while_one_starts() {
 }
 
 #[test]
-fn a_stateful_set_that_is_there_keeps_its_claim_template_and_is_written_as_it_was_seen() {
+fn an_existing_stateful_set_keeps_its_pvc_template_and_resource_version() {
     let set = SetFacts {
         claim_size: Some("1Gi".to_owned()),
         resource_version: Some("5".to_owned()),
@@ -157,10 +155,10 @@ fn a_generated_password_is_mounted_from_its_secret() {
     }
 }
 
-/// The object as the types of Kubernetes read it: without what they do not know.
+/// Round-trips the object through its Kubernetes type, which drops unknown fields.
 fn typed(manifest: &Manifest) -> Value {
     fn read<K: Serialize + DeserializeOwned>(object: &Value) -> Value {
-        json!(serde_json::from_value::<K>(object.clone()).expect("of that type"))
+        json!(serde_json::from_value::<K>(object.clone()).expect("matches its type"))
     }
     let object = json!(manifest.object);
     match &*manifest.kind.kind {
@@ -176,7 +174,7 @@ fn typed(manifest: &Manifest) -> Value {
 }
 
 #[test]
-fn every_object_is_known_to_kubernetes_labelled_and_owned() {
+fn every_object_is_valid_labeled_and_owned() {
     for spec in [json!({}), everything()] {
         let cluster = valid(&spec);
         let objects = build_with(&spec, &Facts::default());
@@ -197,7 +195,7 @@ fn every_object_is_known_to_kubernetes_labelled_and_owned() {
 }
 
 #[test]
-fn with_copies_exactly_the_evictions_are_refused_that_cost_a_majority() {
+fn with_replication_only_evictions_that_would_break_a_quorum_are_refused() {
     let budget = |case: &Case| {
         let all = objects(&case.cluster, &case.facts, 7, "ringkv-system");
         let spec = &find(&all, "PodDisruptionBudget", "demo-nodes")["spec"];
@@ -207,7 +205,7 @@ fn with_copies_exactly_the_evictions_are_refused_that_cost_a_majority() {
     for drained in ["m2", "m3", "m4"] {
         case.machine(drained).is_cordoned = true;
     }
-    assert_eq!(budget(&case), json!([6, null]), "any one");
+    assert_eq!(budget(&case), json!([6, null]), "any single pod");
     case.copies_on("demo-0", Standing::Away);
     assert_eq!(budget(&case), json!([5, ["demo-0", "demo-3"]]));
     (case.machine("m3").is_cordoned, case.claim("demo-3").is_terminating) = (false, true);
@@ -217,7 +215,7 @@ fn with_copies_exactly_the_evictions_are_refused_that_cost_a_majority() {
 }
 
 #[test]
-fn copies_open_ports_and_restart_no_pod() {
+fn enabling_replication_opens_ports_and_restarts_no_pod() {
     let three = build_with(&json!({ "copies": 3 }), &with_copies(3).facts);
     for (kind, name) in [("StatefulSet", "demo"), ("Deployment", "demo-router")] {
         assert_eq!(find(&three, kind, name), build(&json!({}), kind, name));
@@ -227,7 +225,7 @@ fn copies_open_ports_and_restart_no_pod() {
 }
 
 #[test]
-fn an_affinity_keeps_pods_apart_unless_it_has_its_own_anti_affinity() {
+fn the_default_anti_affinity_applies_unless_the_user_sets_one() {
     let anti_affinity = |affinity: Value| {
         let set = build(&json!({ "node": { "affinity": affinity } }), "StatefulSet", "demo");
         set["spec"]["template"]["spec"]["affinity"]["podAntiAffinity"].clone()

@@ -20,7 +20,7 @@ fn change(from: i32, to: i32) -> RebalanceStatus {
 }
 
 #[test]
-fn what_has_changed_in_the_conditions_is_told() {
+fn condition_changes_produce_events() {
     let none = KvClusterStatus::default();
     let sound = status(&[("Available", true, "AllArcsServed"), ("Degraded", false, "AsSpecified")]);
     let lost = status(&[("Available", false, "DataLost"), ("Degraded", true, "DataLost")]);
@@ -43,12 +43,12 @@ fn what_has_changed_in_the_conditions_is_told() {
 }
 
 #[test]
-fn a_change_of_the_ring_is_told_though_it_was_over_before_anybody_looked() {
-    let started = "RebalanceStarted: 3 to 5 servers";
-    let turned = "RebalanceStarted: 3 to 4 servers, instead of 5";
-    let finished = "RebalanceFinished: 3 to 5 servers";
-    let moved = "RebalanceFinished: 3 to 5 servers; 7 keys moved";
-    let next = "RebalanceStarted: 3 to 4 servers";
+fn a_rebalance_is_reported_even_if_it_finished_between_reconciles() {
+    let started = "RebalanceStarted: 3 to 5 shards";
+    let turned = "RebalanceStarted: 3 to 4 shards, instead of 5";
+    let finished = "RebalanceFinished: 3 to 5 shards";
+    let moved = "RebalanceFinished: 3 to 5 shards; 7 keys moved";
+    let next = "RebalanceStarted: 3 to 4 shards";
     let (five, four) = (Some(change(3, 5)), Some(change(3, 4)));
     for (before, after, ended, expected) in [
         (&five, &five, &None, &[][..]),
@@ -68,7 +68,7 @@ fn a_change_of_the_ring_is_told_though_it_was_over_before_anybody_looked() {
 }
 
 #[test]
-fn only_warnings_with_one_note_are_told_as_one() {
+fn only_warnings_with_the_same_note_are_aggregated() {
     let action = |note| warning("CopiesMissing", "Heal", note).action;
     assert_eq!(action("demo-1 is away"), action("demo-1 is away"));
     assert_ne!(action("demo-1 is away"), action("demo-2 is away"));

@@ -1,4 +1,4 @@
-//! Pure. The machines of Kubernetes, and which server pods are too close together on them.
+//! Pure. The observed state of nodes, and which storage pods share a node or a zone.
 
 use std::collections::BTreeMap;
 
@@ -9,18 +9,18 @@ use rebalance::Site;
 
 use super::Facts;
 
-/// The label with the zone of a machine or pod.
+/// The zone label of a node or pod.
 pub(crate) const ZONE: &str = "topology.kubernetes.io/zone";
 
-/// A node of Kubernetes.
+/// The observed state of a Node.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct MachineFacts {
     pub(crate) labels: BTreeMap<String, String>,
     pub(crate) taints: Vec<Taint>,
-    /// As at the beginning of a drain.
+    /// Whether the node is unschedulable, as it is during a drain.
     pub(crate) is_cordoned: bool,
     pub(crate) health: Health,
-    /// What all its pods together may request.
+    /// The resources that are available to pods.
     pub(crate) allocatable: BTreeMap<String, Quantity>,
 }
 
@@ -60,38 +60,38 @@ impl Facts {
         self.is_infrastructure_stale || self.machines.is_empty()
     }
 
-    /// That of a server pod.
+    /// The node that a storage pod is scheduled on.
     pub(crate) fn machine(&self, pod: &str) -> Option<&MachineFacts> {
         self.machines.get(self.pods.get(pod)?.machine.as_ref()?)
     }
 
-    /// The name of a server pod's machine, if Kubernetes has stopped hearing from that.
+    /// The name of a storage pod's node, if that node is unreachable.
     pub(crate) fn unreachable_machine(&self, pod: &str) -> Option<&String> {
         self.machine(pod).filter(|it| it.health == Health::Unreachable)?;
         self.pods.get(pod)?.machine.as_ref()
     }
 
-    /// Where a server pod is, once it is scheduled.
+    /// The node and zone of a storage pod, once it is scheduled.
     pub(crate) fn site(&self, name: &str) -> Option<Site> {
         let pod = self.pods.get(name).filter(|pod| pod.machine.is_some())?;
         let zone = pod.zone.as_ref().or_else(|| self.machine(name)?.labels.get(ZONE));
         Some(Site { machine: pod.machine.clone(), zone: zone.cloned() })
     }
 
-    /// The server pods on a node.
+    /// The storage pods on a node.
     pub(crate) fn pods_on<'a>(&'a self, node: &'a str) -> impl Iterator<Item = &'a String> {
         let pods = self.pods.iter().filter(move |(_, pod)| pod.machine.as_deref() == Some(node));
         pods.map(|(name, _)| name)
     }
 
-    /// Whether every pod that is to have a replica has a node, so that [`Self::crowded`] is whole.
+    /// Whether every pod that should have a replica is scheduled, so [`Self::crowded`] is complete.
     pub(crate) fn are_all_placed(&self) -> bool {
         let mut hosts = self.copies.groups.values().flat_map(|group| &group.wanted);
         hosts.all(|host| self.site(host).is_some())
     }
 
-    /// The pods that share a zone or a machine with another copy of some server, each with whether
-    /// it is the machine.
+    /// The pods that share a node or zone with another replica of one of their shards. The value is
+    /// true for a shared node, and false if only the zone is shared.
     pub(crate) fn crowded(&self) -> BTreeMap<&str, bool> {
         let mut crowded = BTreeMap::new();
         for hosts in self.copies.groups.values().map(|group| &group.wanted) {

@@ -25,9 +25,9 @@ fn container(restarts: i32, state: &Value, last: &Value) -> Value {
     }]})
 }
 
-/// A server starts until its probe is answered, unless it does not get to run.
+/// A pod is starting until its startup probe passes, unless it cannot run.
 #[test]
-fn only_what_does_not_pass_by_itself_is_trouble() {
+fn transient_pod_states_are_not_failures() {
     let running = json!({ "running": {} });
     let waiting = |reason: &str| json!({ "waiting": { "reason": reason, "message": "m" } });
     let (none, ended) = (json!({}), json!({ "terminated": { "exitCode": 74 } }));
@@ -36,19 +36,19 @@ fn only_what_does_not_pass_by_itself_is_trouble() {
         status["containerStatuses"][0]["started"] = json!(has_started);
         status
     };
-    let ends = Some("it keeps ending, with code 74; kubectl logs --previous says why");
+    let ends = Some("it keeps exiting with code 74; see kubectl logs --previous");
     for (status, trouble, is_starting) in [
         (json!({}), None, true),
         (not_scheduled("SchedulerError"), None, true),
-        (not_scheduled("Unschedulable"), Some("it is not scheduled: no room"), false),
+        (not_scheduled("Unschedulable"), Some("it cannot be scheduled: no room"), false),
         (container(0, &waiting("ContainerCreating"), &none), None, true),
         (container(0, &waiting("ErrImagePull"), &none), Some("ErrImagePull: m"), false),
         (container(1, &waiting("CrashLoopBackOff"), &ended), None, true),
         (container(2, &waiting("CrashLoopBackOff"), &ended), ends, false),
-        // It may recover at last, however often it ended before.
+        // This attempt may succeed, however often the container crashed before.
         (container(2, &running, &ended), ends, true),
         (started(false), None, true),
-        // It answers, and is not ready for a reason that starting it again does not harm.
+        // Recovery has finished, so a restart would lose no progress.
         (started(true), None, false),
     ] {
         let pod = pod(&status);
@@ -59,14 +59,14 @@ fn only_what_does_not_pass_by_itself_is_trouble() {
 }
 
 #[test]
-fn a_ready_pod_has_no_trouble_whatever_was_before() {
+fn a_ready_pod_has_no_failure_despite_earlier_crashes() {
     let ended = json!({ "terminated": { "exitCode": 74 } });
     let mut status = container(5, &json!({ "running": {} }), &ended);
     status["conditions"] = json!([{ "type": "Ready", "status": "True" }]);
     let found = pod(&status);
     assert!(found.is_ready && found.trouble.is_none());
     assert_eq!((&*found.uid, &*found.revision), ("u", "demo-1"));
-    // One that has ended has no address.
+    // A terminated pod has no address.
     assert_eq!(pod(&json!({ "phase": "Failed", "podIP": "10.0.0.1" })).address, None);
 }
 
@@ -91,7 +91,7 @@ fn a_revision_counts_only_once_the_controller_has_seen_the_template() {
 }
 
 #[test]
-fn a_claim_tells_what_became_of_it() {
+fn a_pvc_is_summarized() {
     let claim = json!({
         "metadata": {
             "name": "data-demo-2", "uid": "u", "resourceVersion": "9",
@@ -109,7 +109,7 @@ fn a_claim_tells_what_became_of_it() {
             ],
         },
     });
-    let claim = ClaimFacts::of(&serde_json::from_value(claim).expect("a claim"));
+    let claim = ClaimFacts::of(&serde_json::from_value(claim).expect("a PVC"));
     let expected = ClaimFacts {
         volume: Some("v".to_owned()),
         is_lost: false,
@@ -130,7 +130,7 @@ fn a_claim_tells_what_became_of_it() {
 }
 
 #[test]
-fn the_largest_volume_is_so_by_its_bytes() {
+fn volume_sizes_are_compared_in_bytes() {
     let claim =
         |capacity: &str| ClaimFacts { capacity: capacity.to_owned(), ..ClaimFacts::default() };
     let sizes = ["900Mi", "1Gi", "", "1000M"];
@@ -141,7 +141,7 @@ fn the_largest_volume_is_so_by_its_bytes() {
 }
 
 #[test]
-fn addresses_of_both_kinds() {
+fn formats_ipv4_and_ipv6_addresses() {
     for (ip, http) in [("10.0.0.1", "10.0.0.1:6401"), ("fd00::1", "[fd00::1]:6401")] {
         let pod = PodFacts { address: Some(ip.to_owned()), ..PodFacts::default() };
         let pods = [("demo-0".to_owned(), pod)].into();
@@ -150,7 +150,7 @@ fn addresses_of_both_kinds() {
 }
 
 #[test]
-fn a_sidecar_says_nothing_about_the_server() {
+fn sidecars_are_ignored() {
     let mut status = container(0, &json!({ "waiting": { "reason": "ErrImagePull" } }), &json!({}));
     let mut sidecar =
         container(0, &json!({ "running": {} }), &json!({}))["containerStatuses"][0].take();
@@ -162,7 +162,7 @@ fn a_sidecar_says_nothing_about_the_server() {
 }
 
 #[test]
-fn reboots_are_no_crash_loop() {
+fn reboots_are_not_a_crash_loop() {
     let running = json!({ "running": {} });
     let backs_off = json!({ "waiting": { "reason": "CrashLoopBackOff" } });
     for (code, reason, state, is_crash) in [

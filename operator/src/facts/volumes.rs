@@ -1,4 +1,4 @@
-//! Pure. The PersistentVolume of a server pod, and the decision whether to replace it.
+//! Pure. The PersistentVolume of a storage pod, and the decision whether to replace it.
 
 use std::fmt;
 
@@ -6,7 +6,7 @@ use crd::condition_reasons::SHARED_MACHINE;
 use k8s_openapi::api::core::v1::NodeSelector;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-/// A PersistentVolume.
+/// The observed state of a PersistentVolume.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct VolumeFacts {
     /// The nodes that can use it; all if `None`.
@@ -16,8 +16,8 @@ pub(crate) struct VolumeFacts {
 }
 
 impl VolumeFacts {
-    /// Whether it belongs to a node, and not to a zone that may get new nodes. Drivers have their
-    /// own labels for that, such as `topolvm.io/node`; an unknown label counts as a zone.
+    /// Whether it is tied to a node rather than to a zone, which may get new nodes. Drivers use
+    /// their own labels for this, such as `topolvm.io/node`; an unknown label counts as a zone.
     pub(crate) fn is_node_bound(&self) -> bool {
         let names_node = |key: &str| {
             let name = key.rsplit('/').next().unwrap_or(key);
@@ -39,14 +39,14 @@ pub(crate) enum Cause {
     NodeGone,
     /// It is bound to this Node, or in use on it, and the Node has stopped reporting.
     NodeUnreachable(String),
-    /// Its driver reports this error.
+    /// Its driver cannot attach it, and reports this error.
     AttachFailed(String),
-    /// It binds its pod to a node with another replica, while these nodes are free.
+    /// It ties its pod to a node that has another replica, while these nodes are free.
     SharedMachine(Vec<String>),
 }
 
 impl Cause {
-    /// As in `status.volumeReplacements`.
+    /// The reason reported in `status.volumeReplacements`.
     pub(crate) const fn reason(&self) -> &'static str {
         match self {
             Self::VolumeLost => "VolumeLost",
@@ -67,58 +67,58 @@ impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::VolumeLost => write!(f, "its PersistentVolume no longer exists"),
-            Self::NodeGone => write!(f, "no node that can use its volume exists"),
+            Self::NodeGone => write!(f, "no remaining node can use its volume"),
             Self::NodeUnreachable(node) => write!(f, "its node {node} is unreachable"),
             Self::AttachFailed(error) => write!(f, "its volume cannot be attached ({error})"),
-            Self::SharedMachine(_) => write!(f, "its volume binds two replicas to one node"),
+            Self::SharedMachine(_) => write!(f, "its volume ties two replicas to one node"),
         }
     }
 }
 
-/// What becomes of a claim for which there is a [`Cause`].
+/// The decision about a PVC that has a [`Cause`] for replacement.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum VolumeDecision {
-    /// It is kept, and no timer runs.
+    /// The PVC is kept, and no timer runs.
     Keep(Cause, Withheld),
-    /// It will be deleted at this time or later, unless the cause goes away.
+    /// The PVC will be deleted at this time or later, unless the cause is resolved.
     Schedule(Cause, Time),
-    /// That time was announced and has come.
+    /// The announced time has come, so the PVC is deleted now.
     Delete(Cause, Time),
 }
 
-/// Why a claim is kept although there is a cause to replace it.
+/// Why a PVC is kept although there is a cause to replace it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Withheld {
     /// `whenReplaced` is `Retain`.
     Policy,
     /// Some shard has no quorum.
     NoQuorum,
-    /// The pod could only run beside another replica, or nowhere.
+    /// The pod could only run on the same node as another replica, or not at all.
     NoDestination,
 }
 
 impl VolumeDecision {
-    /// The decision in words, for a condition or an event.
+    /// Describes the decision for a condition or an event.
     pub(crate) fn describe(&self, claim: &str) -> String {
         match self {
             Self::Schedule(cause, time) | Self::Delete(cause, time) => format!(
-                "the claim {claim} will be deleted at {} and refilled from the other replicas, \
-                 because {cause}",
+                "PVC {claim} will be deleted at {} and rebuilt from the other replicas, because \
+                 {cause}",
                 time.0
             ),
             Self::Keep(cause, withheld) => {
                 let why = match withheld {
                     Withheld::Policy => {
-                        "spec.pvcRetentionPolicy.whenReplaced is Retain. Delete the claim to \
-                         replace it"
+                        "spec.pvcRetentionPolicy.whenReplaced is Retain. Delete the PVC to \
+                         replace the volume"
                     }
-                    Withheld::NoQuorum => "some shard has no quorum",
+                    Withheld::NoQuorum => "a shard has lost quorum. Restore its pods first",
                     Withheld::NoDestination => {
-                        "no node without another replica can take its pod. Add a node, or repair \
-                         this one"
+                        "no node without another replica can run its pod. Add a node, or repair \
+                         the current one"
                     }
                 };
-                format!("the claim {claim} is kept although {cause}: {why}")
+                format!("PVC {claim} is kept although {cause}: {why}")
             }
         }
     }

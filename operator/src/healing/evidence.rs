@@ -1,4 +1,4 @@
-//! Pure. What Nodes and PersistentVolumes say about a volume, and where its pod could go instead.
+//! Pure. Finds evidence that a volume is unreachable, and the nodes that its pod could move to.
 
 use std::collections::BTreeMap;
 
@@ -9,8 +9,8 @@ use crate::view::View;
 type Nodes<'a> = Vec<(&'a String, &'a MachineFacts)>;
 
 impl<'a> View<'a> {
-    /// Positive evidence that a pod cannot reach its volume. A pod that merely does not start is
-    /// no evidence, whatever the scheduler or the kubelet says about it.
+    /// Returns positive evidence that a pod cannot reach its volume. A pod that merely fails to
+    /// start is not evidence, whatever the scheduler or the kubelet reports.
     pub(super) fn loss_of_volume(&self, server: &str) -> Option<Cause> {
         let facts = self.facts;
         if !facts.is_silent(server) {
@@ -22,7 +22,7 @@ impl<'a> View<'a> {
         if facts.lacks_infrastructure() {
             return None;
         }
-        // Kubernetes does not release a volume from a pod on such a node.
+        // Kubernetes does not detach a volume from a pod on an unreachable node.
         if let Some(node) = facts.unreachable_machine(server) {
             return Some(Cause::NodeUnreachable(node.clone()));
         }
@@ -38,7 +38,7 @@ impl<'a> View<'a> {
         }
     }
 
-    /// The nodes whose free capacity matters now.
+    /// The nodes that a pod might move to, whose free capacity must therefore be measured.
     pub(crate) fn possible_destinations(&self) -> BTreeMap<&'a String, &'a MachineFacts> {
         let facts = self.facts;
         let mut nodes = BTreeMap::new();
@@ -55,13 +55,13 @@ impl<'a> View<'a> {
         nodes
     }
 
-    /// The zone of a node, if no server pod is in that zone.
+    /// The zone of a node, if no storage pod is in that zone.
     fn free_zone(&self, node: &'a MachineFacts) -> Option<&'a String> {
         let mut sites = self.facts.pods.keys().filter_map(|pod| self.facts.site(pod));
         node.labels.get(ZONE).filter(|zone| !sites.any(|site| site.zone.as_ref() == Some(zone)))
     }
 
-    /// The nodes that can take a pod, and have no other replica of any shard that it hosts.
+    /// The nodes that can run a pod, and have no other replica of any shard that it hosts.
     pub(super) fn destinations(&self, server: &str) -> Nodes<'a> {
         let mut nodes = self.nodes_apart(server);
         nodes.retain(|(name, _)| {
@@ -80,8 +80,8 @@ impl<'a> View<'a> {
         nodes
     }
 
-    /// The destinations of a crowded pod that leave the pods more even than before. The scheduler
-    /// prefers those, and no pod ever has a reason to move back.
+    /// The destinations that would spread the pods more evenly than now. The scheduler prefers
+    /// these nodes, and no pod ever has a reason to move back.
     fn emptier_nodes(&self, server: &str) -> Nodes<'a> {
         let own = self.facts.pods.get(server).and_then(|pod| pod.machine.as_deref());
         let n_own = own.map_or(0, |own| self.facts.pods_on(own).count());
@@ -90,13 +90,13 @@ impl<'a> View<'a> {
         nodes
     }
 
-    /// Whether a pod can take its volume to this node.
+    /// Whether a pod's volume can be used on this node.
     fn can_follow(&self, server: &str, (name, node): (&String, &MachineFacts)) -> bool {
         let volume = self.facts.volumes.get(server);
         volume.is_some_and(|volume| selects(volume.affinity.as_ref(), name, node))
     }
 
-    /// A crowded pod that can take its volume to a better node or zone, and those places.
+    /// Finds a colocated pod whose volume can follow it, and the better nodes or zones for it.
     pub(crate) fn relocation(&self) -> Option<(&'a str, Vec<String>)> {
         let facts = self.facts;
         facts.crowded().into_iter().rev().find_map(|(server, shares_node)| {
@@ -114,8 +114,8 @@ impl<'a> View<'a> {
         })
     }
 
-    /// A pod that can leave a shared node only with a new volume, and where it could go.
-    /// `chosen` is the one that was picked before: its replicas may have left it since.
+    /// Finds a pod that can leave a shared node only with a new volume, and the nodes it could move
+    /// to. `chosen` is the previously selected pod, whose replicas may have moved away since.
     pub(super) fn separation(&self, chosen: Option<&str>) -> Option<(&'a str, Vec<String>)> {
         let facts = self.facts;
         let is_whole = facts.pods.keys().all(|pod| !self.is_wanted(pod) || !facts.is_silent(pod))
@@ -125,7 +125,7 @@ impl<'a> View<'a> {
         }
         let chosen = chosen.and_then(|it| facts.pods.get_key_value(it)).map(|(it, _)| it.as_str());
         let crowded = facts.crowded().into_iter().rev().filter(|(_, shares_node)| *shares_node);
-        // While replicas are being placed, they may be crowded only for the moment.
+        // Replicas may share a node temporarily while they are being placed.
         let crowded = crowded.filter(|_| facts.copies.are_settled()).map(|(server, _)| server);
         chosen.into_iter().chain(crowded).find_map(|server| {
             facts.volumes.get(server)?;

@@ -19,7 +19,7 @@ struct Bench {
     second: u64,
 }
 
-/// Three pods with node-bound volumes. `demo-1` is silent, and the node `spare` is free.
+/// Three pods with node-bound volumes. `demo-1` is unreachable, and the node `spare` is free.
 fn silent() -> Bench {
     let mut case = with_copies(3);
     case.cluster.spec.replace_after_seconds = AFTER.try_into().unwrap();
@@ -32,7 +32,7 @@ fn silent() -> Bench {
     Bench { case, healer: Healer::default(), announced: Vec::new(), second: 0 }
 }
 
-/// The same, and its node is unreachable.
+/// Like [`silent`], but the node of `demo-1` is unreachable too.
 fn dead() -> Bench {
     let mut bench = silent();
     bench.case.machine("m1").health = Health::Unreachable;
@@ -40,7 +40,7 @@ fn dead() -> Bench {
 }
 
 impl Bench {
-    /// Reconciles once a second for so long; the last decision about `demo-1`.
+    /// Reconciles once per simulated second, and returns the last decision about `demo-1`.
     fn run(&mut self, seconds: u64) -> String {
         for _ in 0..seconds {
             self.second += 1;
@@ -74,21 +74,21 @@ fn a_deletion_is_announced_for_the_whole_timer() {
     let mut bench = dead();
     assert_eq!([bench.run(1), bench.run(AFTER - 1)], ["at 61", "at 61"]);
     let message = bench.status().condition(crd::ConditionType::Degraded).unwrap().message.clone();
-    assert!(message.starts_with("the claim data-demo-1 will be deleted at 1970-01-01T00:01:01Z"));
+    assert!(message.starts_with("PVC data-demo-1 will be deleted at 1970-01-01T00:01:01Z"));
     let (before, time) = (bench.status(), Time(Timestamp::UNIX_EPOCH));
     let withdrawn = crate::status::without_announcements(before.clone());
     let withdrawn = format!("{:?}", Obstacle::Paused.in_status(&withdrawn, &before, None, &time));
-    assert!(withdrawn.contains("the PVC data-demo-1 (NodeUnreachable) is kept"), "{withdrawn}");
+    assert!(withdrawn.contains("PVC data-demo-1 (NodeUnreachable) is kept"), "{withdrawn}");
     assert!(!withdrawn.contains("1970-01-01T00:01:01Z"), "{withdrawn}");
     bench.announced.clear();
     assert_eq!(bench.run(1), "at 61", "the status was not written");
     assert_eq!(bench.run(1), "delete NodeUnreachable");
     bench.case.copies_on("demo-2", Standing::Behind);
-    assert_eq!(bench.run(1), "at 61", "the others could not do without it");
+    assert_eq!(bench.run(1), "at 61", "a quorum may still need the volume");
 }
 
 #[test]
-fn a_claim_goes_only_on_evidence_and_for_a_useful_replacement() {
+fn a_pvc_is_deleted_only_with_evidence_and_if_a_replacement_helps() {
     fn pending(case: &mut Case) {
         case.pod("demo-1").machine = None;
         case.pod("demo-1").trouble = Some("2 Insufficient memory".to_owned());
@@ -100,7 +100,7 @@ fn a_claim_goes_only_on_evidence_and_for_a_useful_replacement() {
     let off = |case: &mut Case| case.machine("m1").health = Health::Unreachable;
     type Change<'a> = &'a dyn Fn(&mut Case);
     let cases: [(&[Change<'_>], &str); 13] = [
-        // A mistyped image, or a node without pod addresses.
+        // For example a mistyped image, or a node that has run out of pod addresses.
         (&[], "nothing"),
         (&[&pending, &|it| it.machine("m1").is_cordoned = true], "nothing"),
         (&[&|it| it.machine("m1").health = Health::NotReady], "nothing"),
@@ -136,7 +136,7 @@ fn a_claim_goes_only_on_evidence_and_for_a_useful_replacement() {
 }
 
 #[test]
-fn the_timer_starts_again_when_quorum_returns() {
+fn the_timer_restarts_when_quorum_returns() {
     let mut bench = dead();
     bench.run(30);
     bench.set_leader(None);
@@ -150,7 +150,7 @@ fn the_timer_starts_again_when_quorum_returns() {
 }
 
 #[test]
-fn a_short_election_neither_shows_nor_restarts_the_timer() {
+fn a_short_election_is_not_reported_and_keeps_the_timer() {
     let mut bench = dead();
     bench.run(1);
     bench.set_leader(None);
@@ -161,7 +161,7 @@ fn a_short_election_neither_shows_nor_restarts_the_timer() {
 }
 
 #[test]
-fn the_timer_starts_again_after_a_gap_and_for_another_claim() {
+fn the_timer_restarts_after_a_gap_or_for_another_pvc() {
     let mut bench = dead();
     bench.run(1);
     bench.second += MAX_GAP.as_secs();
@@ -231,7 +231,7 @@ fn a_node_that_the_scheduler_did_not_choose_costs_no_second_volume() {
 }
 
 #[test]
-fn a_deletion_with_an_unknown_result_is_retried_until_it_is_observed_or_called_off() {
+fn a_deletion_with_an_unknown_result_is_retried_until_observed_or_canceled() {
     for is_deleted in [true, false] {
         let mut bench = crowded();
         bench.case.claim("demo-1").uid = "old".to_owned();
@@ -261,7 +261,7 @@ fn nodes_are_not_measured_for_a_zone_that_cannot_be_left() {
 }
 
 #[test]
-fn a_lagging_replica_is_reported_after_a_moment_and_a_silent_pod_at_once() {
+fn lag_is_reported_after_a_delay_and_an_unreachable_pod_at_once() {
     let mut bench = Bench { case: with_copies(3), ..silent() };
     bench.run(1);
     bench.case.copies_on("demo-1", Standing::Behind);

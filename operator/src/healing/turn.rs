@@ -1,5 +1,5 @@
-//! Pure. Lets one volume be replaced at a time, in all clusters together. Their timers end together
-//! when a node dies, and each of them would otherwise count on the same free room.
+//! Pure. Allows one volume replacement at a time across all clusters. When a node fails, their
+//! timers expire together, and they would otherwise all count on the same free capacity.
 
 use std::time::Duration;
 
@@ -8,15 +8,16 @@ use crate::facts::Facts;
 /// How long a replacement may keep others waiting.
 const MAX_TURN: Duration = Duration::from_secs(60);
 
-/// Whose turn it is. Times are those of a monotonic clock.
+/// The exclusive right to replace a volume. Times come from a monotonic clock.
 #[derive(Debug, Default)]
 pub(crate) struct Turn {
     holder: Option<Holder>,
-    /// When the last turn began or ended. Room that was measured earlier may be taken by now.
+    /// When the last turn started or ended. Capacity that was measured earlier may be in use by
+    /// now.
     changed: Duration,
 }
 
-/// A claim that is being replaced.
+/// The PVC that is being replaced.
 #[derive(Debug, PartialEq, Eq)]
 struct Holder {
     cluster_uid: String,
@@ -25,8 +26,8 @@ struct Holder {
 }
 
 impl Turn {
-    /// Ends the turn if it has lasted too long, or if it belongs to this cluster and the scheduler
-    /// has decided about the new pod. Returns since when measurements of room are valid.
+    /// Ends the turn if it has timed out, or if this cluster holds it and the scheduler has handled
+    /// the new pod. Returns the time from which capacity measurements are valid.
     pub(crate) fn observe(&mut self, cluster_uid: &str, facts: &Facts, now: Duration) -> Duration {
         let is_over = |holder: &mut Holder| {
             let (pod, claim) = (facts.pods.get(&holder.server), facts.claims.get(&holder.server));
@@ -41,8 +42,8 @@ impl Turn {
         self.changed
     }
 
-    /// Whether this claim may be deleted now. `observed` is what [`Self::observe`] returned before
-    /// the room was measured.
+    /// Tries to acquire the turn to delete this PVC. The second argument is what [`Self::observe`]
+    /// returned before the capacity was measured.
     pub(crate) fn take(
         &mut self,
         [cluster_uid, server, claim_uid]: [&str; 3],

@@ -1,5 +1,5 @@
 //! Shell. A cache of one kind of cluster-scoped object. Unlike a reflector's store, it keeps only a
-//! summary of each object, and it knows when it is stale.
+//! summary of each object, and it tracks whether it is stale.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

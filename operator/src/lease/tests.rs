@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex};
 use super::*;
 use crate::tests::{client, refused};
 
-/// An API server that knows one Lease.
+/// An API server that stores one Lease.
 #[derive(Clone, Default)]
 struct Server(Arc<Mutex<Value>>);
 
@@ -54,7 +54,7 @@ async fn one_of_two_leads_until_it_resigns() {
     first.elected().await;
     second.look().await;
     assert!(first.leads() && !second.leads());
-    // Who does not lead gives nothing away.
+    // A standby cannot release the Lease.
     second.resign().await;
     assert_eq!(server.holder(), "first");
     first.resign().await;

@@ -1,4 +1,4 @@
-//! Shell. What the operator counts of each cluster that has several copies.
+//! Shell. The per-cluster replication metrics.
 
 use crd::api::ClusterName;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -11,20 +11,20 @@ use shard_api::Standing;
 use crate::view::View;
 
 const GAUGES: [(&str, &str); 5] = [
-    ("copies_wanted", "Copies that each server shall have"),
-    ("copies_complete", "The fewest complete copies that any server has"),
-    ("copies_filling", "Copies that are getting their leader's files"),
-    ("copies_filled_percent", "How far the last of these is; 100 without any"),
-    ("pods_sharing_a_machine", "Pods with copies of one server on one machine"),
+    ("copies_wanted", "Desired number of replicas per shard"),
+    ("copies_complete", "Lowest number of in-sync replicas of any shard"),
+    ("copies_filling", "Replicas that are receiving a snapshot"),
+    ("copies_filled_percent", "Progress of the slowest snapshot transfer; 100 if there is none"),
+    ("pods_sharing_a_machine", "Pods that share a node with another replica of the same shard"),
 ];
 
-/// Not `namespace` and `cluster`, which Prometheus often sets itself.
+/// Avoids the label names `namespace` and `cluster`, which Prometheus often sets itself.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
 pub(super) struct Labels {
     kvcluster: String,
 }
 
-/// See the module.
+/// The replication gauges and the leader change counter of each replicated cluster.
 #[derive(Debug, Default)]
 pub(crate) struct CopyMetrics {
     pub(super) gauges: [Family<Labels, Gauge>; GAUGES.len()],
@@ -36,11 +36,11 @@ impl CopyMetrics {
         for ((name, help), gauge) in GAUGES.into_iter().zip(&self.gauges) {
             registry.register(name, help, gauge.clone());
         }
-        let help = "Servers that were seen to have another leader";
+        let help = "Observed changes of shard leaders";
         registry.register("leader_changes", help, self.leader_changes.clone());
     }
 
-    /// Takes how a cluster stands.
+    /// Updates a cluster's gauges, or removes them if the cluster is unreplicated.
     pub(crate) fn set(&self, cluster: &ClusterName, view: &View<'_>) {
         if !view.facts.copies.are_in_use {
             return self.forget(cluster);

@@ -1,11 +1,11 @@
-//! Pure. What may be done to a pod or volume because other pods have copies of all that is there.
+//! Pure. Plans the steps on pods and PVCs that are safe only because the data is replicated.
 
 use super::{Replacement, Step};
 use crate::facts::{Health, PodFacts, VolumeDecision};
 use crate::view::View;
 
 impl<'a> View<'a> {
-    /// Replaces a pod whose claim is being deleted, or else deletes a claim that is due.
+    /// Replaces a pod whose PVC is terminating, or else deletes a PVC whose timer has expired.
     pub(super) fn healing(&self) -> Option<Step<'a>> {
         let facts = self.facts;
         let mut losing = facts.pods.iter().filter(|(server, _)| {
@@ -27,18 +27,18 @@ impl<'a> View<'a> {
         })
     }
 
-    /// Whether no kubelet can be expected to confirm that a pod has ended.
+    /// Whether no kubelet can be expected to confirm that a pod has terminated.
     fn is_stranded(&self, server: &str, pod: &PodFacts) -> bool {
         self.facts.is_silent(server)
             && match self.facts.machine(server) {
                 Some(node) => node.health == Health::Unreachable,
-                // Its Node is gone, or the operator may not see it.
+                // Its Node was deleted, or the operator may not read it.
                 None => pod.is_terminating,
             }
     }
 
-    /// The scheduler keeps new pods apart, and never moves one. So a pod that had to go beside
-    /// another is restarted when its volume can follow it to a better node or zone.
+    /// The scheduler spreads new pods but never moves a running one. So a pod that was placed next
+    /// to another replica is restarted once its volume can follow it to a better node or zone.
     pub(super) fn spreading(&self) -> Option<Step<'a>> {
         let is_calm = self.facts.copies.are_settled() && self.is_quiet();
         let (server, places) = self.relocation().filter(|_| is_calm)?;
@@ -46,8 +46,8 @@ impl<'a> View<'a> {
         Some(Step::ReplacePod { server, pod, why: Replacement::Crowded(places) })
     }
 
-    /// Whether each server of the ring has a majority of complete copies on other pods. That is
-    /// asked of all servers, as nobody knows for sure what a silent pod has.
+    /// Whether every shard of the ring has a quorum of in-sync replicas on other pods. All shards
+    /// are checked, because the replicas on an unreachable pod are not known for certain.
     pub(crate) fn outlives(&self, pod: &str) -> bool {
         let (groups, gone) = (&self.facts.copies.groups, self.facts.ending().chain([pod]));
         let gone: Vec<&str> = gone.collect();
@@ -55,12 +55,12 @@ impl<'a> View<'a> {
             Some(group) => group.outlives(&gone),
             None => server != pod && self.server(server).is_some_and(|only| only.ready),
         };
-        // The group of a lost server is a new one, and any pod may have what was lost.
+        // A lost shard has a new, empty group, and any pod may still hold its data.
         let document = self.document.filter(|_| !groups.is_empty() && self.ring.lost.is_empty());
         document.is_some_and(|document| document.listed().all(|one| is_safe(&one.name)))
     }
 
-    /// Whether a group may still need this pod.
+    /// Whether a replica group may still need this pod.
     pub(super) fn hosts_copies(&self, pod: &str) -> bool {
         let copies = &self.facts.copies;
         let is_known = copies.answering.contains_key(pod) || copies.are_complete();

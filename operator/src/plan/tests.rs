@@ -11,7 +11,7 @@ use crate::tests::{
 const OLD: &str = "demo-old";
 
 impl Case {
-    /// The server has left the ring, and is now of that role.
+    /// Removes a shard from the ring document and gives it this role.
     fn left(&mut self, server: &str, role: ServerRole) {
         let document = self.document.as_mut().expect("a document");
         document.members.retain(|member| member.name != server);
@@ -37,12 +37,12 @@ impl Case {
 }
 
 #[test]
-fn pods_come_first_when_it_grows() {
+fn scaling_up_creates_pods_first() {
     let mut case = at_rest(3);
     case.check(3, 3, &[]);
     case.cluster.spec.replicas = 5;
     case.check(5, 5, &[]);
-    // Those that somebody took away come back.
+    // Pods that were removed by hand are restored.
     case.pods(2);
     case.check(5, 5, &[]);
     case.facts = Facts::default();
@@ -51,16 +51,16 @@ fn pods_come_first_when_it_grows() {
 }
 
 #[test]
-fn a_leaver_keeps_its_pod_until_it_has_retired_and_its_volume_goes_last() {
+fn a_leaving_shard_keeps_its_pod_until_it_has_retired_and_its_pvc_is_deleted_last() {
     let mut case = at_rest(3);
     case.cluster.spec.replicas = 2;
     case.check(2, 3, &[]);
     case.left("demo-2", ServerRole::Leaving);
     case.check(2, 3, &[]);
     case.server("demo-2").role = ServerRole::Retired;
-    case.check(2, 3, &["mark volume claim data-demo-2"]);
+    case.check(2, 3, &["annotate retired PVC data-demo-2"]);
     case.claim("demo-2").retired = Some(incarnation("demo-2"));
-    // Nothing is taken away before the coordinator has heard.
+    // Nothing is removed before the coordinator has the desired members.
     case.ring.wished = (0..3).map(server).collect();
     case.check(2, 3, &[]);
     case.ring.wished.clear();
@@ -69,7 +69,7 @@ fn a_leaver_keeps_its_pod_until_it_has_retired_and_its_volume_goes_last() {
     case.check(2, 2, &[]);
     case.facts.pods.remove("demo-2");
     case.ring.servers.pop();
-    case.check(2, 2, &["delete volume claim data-demo-2"]);
+    case.check(2, 2, &["delete PVC data-demo-2"]);
     case.retention().when_scaled = PvcRetention::Retain;
     case.check(2, 2, &[]);
     case.retention().when_scaled = PvcRetention::Delete;
@@ -78,7 +78,7 @@ fn a_leaver_keeps_its_pod_until_it_has_retired_and_its_volume_goes_last() {
 }
 
 #[test]
-fn a_former_member_that_is_still_listed_keeps_its_pod_even_if_it_does_not_answer() {
+fn a_former_member_that_is_still_listed_keeps_its_pod_even_if_unreachable() {
     let mut case = at_rest(3);
     case.cluster.spec.replicas = 2;
     case.document = case
@@ -91,16 +91,16 @@ fn a_former_member_that_is_still_listed_keeps_its_pod_even_if_it_does_not_answer
 }
 
 #[test]
-fn a_claim_that_is_made_after_its_pod_was_taken_back_is_marked_before_it_is_bound() {
+fn a_pvc_created_after_its_pod_was_removed_is_annotated_before_it_is_bound() {
     let mut case = at_rest(3);
     case.run("demo-3", ServerRole::Leaving);
     case.ring.servers.pop();
     case.facts.pods.remove("demo-3");
     case.claim("demo-3").is_bound = false;
-    case.check(3, 3, &["mark volume claim data-demo-3"]);
+    case.check(3, 3, &["annotate retired PVC data-demo-3"]);
     case.claim("demo-3").retired = Some(UNUSED.to_owned());
-    case.check(3, 3, &["delete volume claim data-demo-3"]);
-    // Somebody else's claim is left alone, and so is everything while volumes are still read.
+    case.check(3, 3, &["delete PVC data-demo-3"]);
+    // Another cluster's PVC is left alone, and so is every PVC until there is a ring document.
     case.claim("demo-3").retired = None;
     let id = case.claim("demo-3").cluster_id.take();
     case.check(3, 3, &[]);
@@ -110,22 +110,22 @@ fn a_claim_that_is_made_after_its_pod_was_taken_back_is_marked_before_it_is_boun
 }
 
 #[test]
-fn a_server_that_is_wanted_again_joins_once_its_volume_has_lost_the_mark() {
+fn a_shard_that_is_desired_again_joins_once_its_pvc_is_no_longer_annotated() {
     let mut case = at_rest(3);
     case.left("demo-2", ServerRole::Retired);
     case.claim("demo-2").retired = Some(incarnation("demo-2"));
-    case.check(2, 3, &["take the mark from volume claim data-demo-2"]);
+    case.check(2, 3, &["remove the annotation from PVC data-demo-2"]);
     case.claim("demo-2").retired = None;
     case.check(3, 3, &[]);
 
     let mut case = at_rest(4);
     case.claim("demo-3").is_bound = false;
     case.claim("demo-3").retired = Some(UNUSED.to_owned());
-    case.check(4, 4, &["take the mark from volume claim data-demo-3"]);
+    case.check(4, 4, &["remove the annotation from PVC data-demo-3"]);
 }
 
 #[test]
-fn a_server_waits_for_the_end_of_the_volume_before() {
+fn a_shard_waits_for_its_previous_pvc_to_be_deleted() {
     let mut case = at_rest(2);
     case.cluster.spec.replicas = 4;
     case.run("demo-2", ServerRole::Joining);
@@ -136,7 +136,7 @@ fn a_server_waits_for_the_end_of_the_volume_before() {
 }
 
 #[test]
-fn a_pod_that_never_ran_leaves_without_being_waited_for() {
+fn a_pod_that_never_ran_is_removed_without_waiting() {
     let mut case = at_rest(3);
     case.run("demo-3", ServerRole::Leaving);
     case.pods(4);
@@ -144,10 +144,10 @@ fn a_pod_that_never_ran_leaves_without_being_waited_for() {
     case.pod("demo-3").address = None;
     case.claim("demo-3").retired = Some(UNUSED.to_owned());
     case.check(3, 3, &[]);
-    // It is not in the coordinator's list at all.
+    // The coordinator does not list the shard at all.
     case.ring.servers.pop();
     case.check(3, 3, &[]);
-    // As long as not every point is known to have an owner, it might be one.
+    // Until every range has a known owner, the shard might own one.
     case.ring.state = ClusterState::Blocked;
     case.check(3, 4, &[]);
     case.ring.state = ClusterState::Starting;
@@ -155,24 +155,24 @@ fn a_pod_that_never_ran_leaves_without_being_waited_for() {
 }
 
 #[test]
-fn a_volume_that_was_made_for_a_server_that_never_joined_goes_too() {
+fn the_pvc_of_a_shard_that_never_joined_is_deleted() {
     let mut case = at_rest(3);
     case.run("demo-3", ServerRole::Leaving);
     case.pods(4);
     case.server("demo-3").incarnation = None;
-    case.check(3, 4, &["mark volume claim data-demo-3"]);
-    // The coordinator has never heard of it, and the claim is bound only after its pod went.
+    case.check(3, 4, &["annotate retired PVC data-demo-3"]);
+    // The coordinator never saw the shard, and the PVC is bound only after its pod is removed.
     case.ring.servers.pop();
     case.pod("demo-3").address = None;
     case.claim("demo-3").is_bound = false;
-    case.check(3, 4, &["mark volume claim data-demo-3"]);
+    case.check(3, 4, &["annotate retired PVC data-demo-3"]);
     case.claim("demo-3").retired = Some(UNUSED.to_owned());
     case.check(3, 3, &[]);
     case.pods(3);
     case.facts.pods.remove("demo-3");
     case.claim("demo-3").is_bound = true;
-    case.check(3, 3, &["delete volume claim data-demo-3"]);
-    // Somebody else's volume is left alone.
+    case.check(3, 3, &["delete PVC data-demo-3"]);
+    // Another cluster's PVC is left alone.
     case.claim("demo-3").retired = None;
     case.claim("demo-3").cluster_id = None;
     case.check(3, 3, &[]);
@@ -181,21 +181,21 @@ fn a_volume_that_was_made_for_a_server_that_never_joined_goes_too() {
 }
 
 #[test]
-fn volumes_go_with_the_cluster_only_if_they_shall() {
+fn pvc_ownership_follows_the_retention_policy() {
     let mut case = at_rest(2);
     case.retention().when_deleted = PvcRetention::Delete;
     case.claim("demo-0").owners = vec![case.cluster.uid.clone()];
-    case.check(2, 2, &["have the cluster own volume claim data-demo-1"]);
+    case.check(2, 2, &["set the owner of PVC data-demo-1"]);
     case.claim("demo-1").is_bound = false;
     case.check(2, 2, &[]);
     case.pod("demo-1").trouble = Some("it is not scheduled".to_owned());
-    case.check(2, 2, &["have the cluster own volume claim data-demo-1"]);
+    case.check(2, 2, &["set the owner of PVC data-demo-1"]);
     case.retention().when_deleted = PvcRetention::Retain;
-    case.check(2, 2, &["take the owner from volume claim data-demo-0"]);
+    case.check(2, 2, &["remove the owner of PVC data-demo-0"]);
 }
 
 #[test]
-fn only_the_highest_pods_go_and_one_that_may_not_go_keeps_those_below() {
+fn pods_are_removed_from_the_highest_ordinal_down_to_the_first_that_is_needed() {
     let mut case = at_rest(5);
     case.cluster.spec.replicas = 2;
     case.retention().when_scaled = PvcRetention::Retain;
@@ -240,10 +240,10 @@ fn pods_are_replaced_one_at_a_time_the_highest_first() {
     case.server("demo-2").ready = true;
     case.check(3, 3, &["replace pod demo-1"]);
     case.view(|view| assert_eq!(view.plan().outdated_pods, 2));
-    // Its data would go with it.
+    // Deleting the pod of a terminating PVC would delete its data.
     case.claim("demo-1").is_terminating = true;
     case.check(3, 3, &["replace pod demo-0"]);
-    // Nor is any replaced while something moves.
+    // No pod is replaced during a handoff.
     let mut handoff = json!({
         "id": "0".repeat(32), "source": "demo-0", "target": "demo-1", "state": "copying",
         "arc_share": 0.1, "keys_moved": 0, "keys_total": 0, "bytes_moved": 0, "bytes_total": 0,
@@ -257,7 +257,7 @@ fn pods_are_replaced_one_at_a_time_the_highest_first() {
 }
 
 #[test]
-fn a_broken_pod_is_replaced_only_if_its_specification_is_superseded() {
+fn a_broken_pod_is_replaced_only_if_it_is_outdated() {
     let mut case = at_rest(3);
     case.pod("demo-1").is_ready = false;
     case.pod("demo-1").trouble = Some("ImagePullBackOff".to_owned());
@@ -266,7 +266,7 @@ fn a_broken_pod_is_replaced_only_if_its_specification_is_superseded() {
     case.pod("demo-1").revision = OLD.to_owned();
     case.pod("demo-2").revision = OLD.to_owned();
     case.check(3, 3, &["replace broken pod demo-1"]);
-    // One that runs, or is merely not ready, may be recovering.
+    // A pod that is running, or merely unready, may be recovering.
     case.pod("demo-1").is_running = true;
     case.check(3, 3, &[]);
     case.pod("demo-1").trouble = None;
@@ -278,7 +278,7 @@ fn volumes_grow_and_never_shrink() {
     let mut case = at_rest(2);
     case.claim("demo-0").size = "512Mi".to_owned();
     case.claim("demo-1").size = "2Gi".to_owned();
-    case.check(2, 2, &["grow volume claim data-demo-0"]);
+    case.check(2, 2, &["expand PVC data-demo-0"]);
     case.claim("demo-0").is_bound = false;
     case.check(2, 2, &[]);
 }
@@ -302,7 +302,7 @@ fn no_pod_is_rolled_or_removed_while_a_group_needs_it() {
 }
 
 #[test]
-fn the_pod_of_a_server_that_has_left_holds_up_no_update() {
+fn the_pod_of_a_removed_shard_does_not_block_an_update() {
     let mut case = with_copies(3);
     case.pod("demo-1").revision = OLD.to_owned();
     let dead = PodFacts { is_terminating: true, ..PodFacts::default() };
@@ -313,7 +313,7 @@ fn the_pod_of_a_server_that_has_left_holds_up_no_update() {
 }
 
 #[test]
-fn a_pod_follows_its_deleted_claim_only_where_all_servers_outlive_it() {
+fn the_pod_of_a_deleted_pvc_is_replaced_only_if_all_shards_keep_their_quorum() {
     let mut case = with_copies(3);
     case.copies_on("demo-1", Standing::Away);
     case.check(3, 3, &[]);
@@ -333,27 +333,27 @@ fn a_pod_follows_its_deleted_claim_only_where_all_servers_outlive_it() {
     case.ring.lost.push(Lost { server: lost, share: 0.5, ranges: ring::RangeSet::default() });
     case.check(3, 3, &[]);
     case.ring.lost.clear();
-    // It has one copy.
+    // The shard is unreplicated.
     case.facts.copies.groups.remove("demo-1");
     case.check(3, 3, &[]);
 }
 
 #[test]
-fn each_crowded_pod_is_offered_a_free_machine_once() {
+fn each_colocated_pod_is_offered_a_free_node_once() {
     let mut case = with_copies(3);
     case.pod("demo-0").machine = Some("m1".to_owned());
     case.machine("m0").health = Health::NotReady;
     case.check(3, 3, &[]);
     case.machine("m0").health = Health::Ready;
     for number in [1, 0] {
-        case.check(3, 3, &[&format!("replace crowded pod demo-{number}")]);
+        case.check(3, 3, &[&format!("replace colocated pod demo-{number}")]);
         case.facts.copies.moved.insert((server(number), "m0".to_owned()));
     }
     case.check(3, 3, &[]);
 }
 
 #[test]
-fn a_pod_that_did_not_go_to_a_free_zone_is_not_restarted_for_each_machine_there() {
+fn a_pod_that_did_not_move_to_a_free_zone_is_not_restarted_for_each_node_there() {
     let mut case = with_copies(3);
     let add = |case: &mut Case, name: &str, zone: &str| {
         let machine = case.add_machine(name);
@@ -364,14 +364,14 @@ fn a_pod_that_did_not_go_to_a_free_zone_is_not_restarted_for_each_machine_there(
     }
     case.check(3, 3, &[]);
     add(&mut case, "m4", "c");
-    case.check(3, 3, &["replace crowded pod demo-1"]);
+    case.check(3, 3, &["replace colocated pod demo-1"]);
     case.facts.copies.moved.extend([0, 1].map(|number| (server(number), "c".to_owned())));
     add(&mut case, "m5", "c");
     case.check(3, 3, &[]);
 }
 
 #[test]
-fn a_crowded_pod_is_not_restarted_if_its_volume_cannot_follow() {
+fn a_colocated_pod_is_not_restarted_if_its_volume_cannot_follow() {
     let mut case = with_copies(3);
     case.pod("demo-0").machine = Some("m1".to_owned());
     case.facts.volumes.extend([0, 1].map(|number| (server(number), volume_on(HOSTNAME, "m1"))));

@@ -26,7 +26,7 @@ pub(super) struct Taken {
 /// Sends the desired members of the ring to the coordinator.
 pub(super) fn update_ring(coordinator: &Coordinator, cluster: &ValidCluster, plan: &Plan<'_>) {
     if let Err(error) = coordinator.set_members(&plan.members) {
-        tracing::debug!(%error, "the servers cannot be asked for yet");
+        tracing::debug!(%error, "cannot set the members of the ring yet");
     }
     // Routers of another release may not understand a ring that is migrating to hash tags.
     if cluster.spec.hash_tags && plan.outdated_pods == 0 {
@@ -51,7 +51,7 @@ impl Reconcile<'_> {
             }
         };
         for AcceptedLoss { server, incarnation } in accepted.clone() {
-            let note = format!("the loss of the volume {incarnation} of {server} is accepted");
+            let note = format!("accepted the loss of volume {incarnation} of shard {server}");
             if coordinator.accept_data_loss(Server { name: server, incarnation }).is_ok() {
                 self.publish([events::normal("LossAccepted", "Accept", &note)]).await;
             }
@@ -90,7 +90,7 @@ impl Reconcile<'_> {
             if !self.context.infrastructure.turn().take(holder, turn, since_boot()) {
                 return Ok(false);
             }
-            // A successor that did not know about this move would delete another healthy volume.
+            // Without a record of this move, the next operator would delete another healthy volume.
             if cause.is_separation() {
                 healer.attempt(claim, step.moves());
                 if !self.store_moves(healer.attempted_moves()).await? {

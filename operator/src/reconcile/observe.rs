@@ -28,9 +28,9 @@ impl<'a> Reconcile<'a> {
         let error = match &self.object.0 {
             Ok(resource) if !resource.spec.paused => return Ok(resource),
             Ok(_) => Obstacle::Paused,
-            Err(invalid) => {
-                Obstacle::Invalid(format!("it cannot be read: {invalid}; change or delete it"))
-            }
+            Err(invalid) => Obstacle::Invalid(format!(
+                "cannot parse the KvCluster: {invalid}; fix or delete it"
+            )),
         };
         (self.memory.coordinator, self.memory.hosting) = (None, None);
         self.context.metrics.copies.forget(&name_of(self.object));
@@ -115,9 +115,9 @@ impl<'a> Reconcile<'a> {
         if !has_ring(resource) && knows_ring(self.memory) {
             let live = api::<KvCluster>(client, Some(&cluster.namespace)).get(&cluster.name).await;
             if !has_ring(&live.map_err(Obstacle::to("read the KvCluster"))?) {
-                // Somebody has removed the ring document. A new coordinator rebuilds it from what
-                // the shards have recorded.
-                tracing::warn!(name = cluster.name, "status.ring is gone; it is made anew");
+                // The ring document was removed. A new coordinator rebuilds it from what the shards
+                // have recorded.
+                tracing::warn!(name = cluster.name, "status.ring was removed; rebuilding it");
                 *self.memory = Memory { uid: cluster.uid.clone(), ..Memory::default() };
             }
         }

@@ -17,8 +17,8 @@ use crate::obstacle::Obstacle;
 use crate::status::{rebalance_status, without_announcements};
 use crate::watches::{Cluster, api};
 
-/// The fields of the status but the ring document, which is written by compare-and-swap alone. The
-/// first four are known whatever is in the way.
+/// The status fields except the ring document, which is written only by compare-and-swap. The first
+/// four are written even if the reconcile fails.
 const FIELDS: [&str; 14] = [
     "observedGeneration",
     "phase",
@@ -97,7 +97,7 @@ impl Reconcile<'_> {
         match clusters.patch_status(&name, &PatchParams::default(), &Patch::Merge(patch)).await {
             Ok(_) => self.memory.told = Some(status.clone()),
             Err(error) if has_changed(&error) => return Ok(false),
-            Err(error) => return Err(Obstacle::to("tell the status")(error)),
+            Err(error) => return Err(Obstacle::to("update the status")(error)),
         }
         Ok(true)
     }

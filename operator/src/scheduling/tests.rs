@@ -8,10 +8,10 @@ fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
 }
 
-/// Where `demo-0` could go. The zones a, b and c have `m0`, `m1` and `m2` with a pod each; zone b
-/// also has `m3`, and the tainted `m4`.
+/// Finds the nodes for `demo-0`. Zones a, b and c contain `m0`, `m1` and `m2`, with one pod each;
+/// zone b also contains `m3` and the tainted `m4`.
 #[test]
-fn a_node_is_feasible_by_the_rules_of_the_scheduler() {
+fn feasibility_follows_the_rules_of_the_scheduler() {
     let mut case = with_copies(3);
     for (name, zone) in [("m0", "a"), ("m1", "b"), ("m2", "c"), ("m3", "b"), ("m4", "b")] {
         case.add_machine(name).labels.insert(ZONE.to_owned(), zone.to_owned());
@@ -53,7 +53,7 @@ fn a_node_is_feasible_by_the_rules_of_the_scheduler() {
 }
 
 #[test]
-fn a_node_has_room_for_what_its_running_pods_do_not_request() {
+fn free_capacity_excludes_the_requests_of_active_pods() {
     let allocatable = parse(json!({ "cpu": "2", "memory": "4Gi", "pods": "3" }));
     let node = MachineFacts { allocatable, ..MachineFacts::default() };
     let pod = |phase: &str| -> Pod {

@@ -1,4 +1,4 @@
-//! Pure. What the status says of copies.
+//! Pure. The parts of the status that describe replication.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use crate::condition::Verdict;
 use crate::facts::GroupFacts;
 use crate::view::View;
 
-/// Progress is told in such steps, since each one writes a status.
+/// Progress is rounded down to this many percent, since each change writes the status.
 const PERCENT_STEP: u8 = 5;
 const BLIND: &str = "the operator cannot read Nodes, PersistentVolumes or VolumeAttachments, so it \
-                     neither moves pods nor replaces volumes by itself";
+    will not move pods or replace volumes (check its log and rbac.readNodes)";
 
 impl View<'_> {
-    /// Of the complete copies that the servers of the ring have.
+    /// The lowest number of in-sync replicas of any shard in the ring.
     pub(crate) fn fewest_copies(&self) -> usize {
         let complete = |server: &str| match self.facts.copies.groups.get(server) {
             Some(group) => group.copies.complete,
@@ -26,20 +26,20 @@ impl View<'_> {
         listed.map(|member| complete(&member.name)).min().unwrap_or(0)
     }
 
-    /// Why a server of several copies does not serve, if it is for want of a leader.
+    /// Explains why a replicated shard has no leader. Returns `None` if it has one.
     pub(super) fn lacks_leader(&self, server: &str) -> Option<String> {
         let group = self.facts.copies.groups.get(server).filter(|it| it.copies.leader.is_none())?;
         Some(match &group.loss {
             None => format!("has no leader: {}", self.lacks([server]).unwrap_or_default()),
             Some((last, loss)) => format!(
-                "has only its copy on {last} left. Bring another one back; or, if both are gone \
-                 for good, accept that writes which only they had are lost: {}",
+                "has only one replica left, on {last}. Restore another replica or, if both are \
+                 permanently lost, accept losing the writes that only they had with: {}",
                 self.acceptance(server, *loss)
             ),
         })
     }
 
-    /// Names these shards, which have no leader, and says why.
+    /// Names these leaderless shards, and describes the state of their replicas.
     pub(super) fn without_leader<'a>(
         &self,
         shards: impl Iterator<Item = &'a String>,
@@ -49,8 +49,8 @@ impl View<'_> {
         Some(format!("{} {verb} no leader: {}", shards.join(", "), self.lacks(shards)?))
     }
 
-    /// What is wrong with the replicas of shards that serve. Too few replicas are no fault while
-    /// the replication factor is being raised, but they are while a cluster recovers.
+    /// Describes replica problems of shards that are still serving. Having too few replicas is
+    /// normal while the replication factor is being raised, but not during recovery.
     pub(super) fn missing_copies(&self, before: &KvClusterStatus) -> Option<String> {
         let degraded = before.condition(ConditionType::Degraded).filter(|it| it.status == "True");
         let is_recovering = degraded.is_some_and(|it| it.reason != reason::SHARED_MACHINE);
@@ -68,11 +68,11 @@ impl View<'_> {
         })
     }
 
-    /// What is left to do until all copies are where they shall be.
+    /// Describes the work that remains until every replica is in its desired place.
     pub(super) fn copying(&self) -> Option<String> {
         let (groups, servers) = (&self.facts.copies.groups, self.cluster.servers());
         if self.cluster.copies > 1 && servers.iter().any(|server| !groups.contains_key(server)) {
-            let why = "replication starts when all pods answer and run one image that supports it";
+            let why = "replication starts once all pods respond and run one image that supports it";
             return Some(why.to_owned());
         }
         let unsettled =
@@ -80,7 +80,7 @@ impl View<'_> {
         self.lacks(unsettled.map(String::as_str))
     }
 
-    /// With three copies, whether they are apart.
+    /// Builds the `Spread` condition of a replicated cluster.
     pub(super) fn spread(&self, before: &KvClusterStatus) -> Option<Verdict> {
         if self.cluster.copies == 1 || self.facts.copies.groups.is_empty() {
             return None;
@@ -93,15 +93,15 @@ impl View<'_> {
         if let Some(pods) = sharing(true) {
             let remedy = match self.facts.lacks_infrastructure() {
                 true => BLIND,
-                false => "when a free node can take one of the pods, the operator moves it there",
+                false => "the operator moves a pod as soon as a free node can run it",
             };
             let message = format!(
-                "{pods} share a machine. Its failure would stop each shard with two replicas \
-                 there, and could lose acknowledged writes. Add a node; {remedy}"
+                "{pods} share a node. If it fails, every shard with two replicas on it becomes \
+                 unavailable and may lose acknowledged writes. Add a node; {remedy}"
             );
             return Some(Verdict::no(reason::SHARED_MACHINE, message));
         }
-        // A pod that is not scheduled may return to where it was.
+        // An unscheduled pod may return to the node or zone that it shared before.
         let known =
             before.condition(ConditionType::Spread).filter(|_| !self.facts.are_all_placed());
         let was = |reason| {
@@ -109,17 +109,18 @@ impl View<'_> {
         };
         let zone = sharing(false).map(|pods| {
             let message = format!(
-                "{pods} share a zone. Its failure would stop each shard with two replicas there. \
-                 Add a node in another zone; if volumes cannot follow, delete the claim of one pod"
+                "{pods} share a zone. If it fails, every shard with two replicas in it becomes \
+                 unavailable. Add a node in another zone; if volumes cannot move between zones, \
+                 also delete the PVC of one of these pods"
             );
             Verdict::no(reason::SHARED_ZONE, message)
         });
         let shared = was(reason::SHARED_MACHINE).or(zone).or_else(|| was(reason::SHARED_ZONE));
-        shared.or_else(|| Some(Verdict::yes(reason::APART, "the copies of each server are apart")))
+        shared.or_else(|| Some(Verdict::yes(reason::APART, "each shard's replicas are spread")))
     }
 
-    /// Describes the replicas of these shards that are not as they shall be, naming each problem of
-    /// a pod once. `None` without any shard.
+    /// Describes the replicas of these shards that are not in their desired state, naming each
+    /// problem of a pod once. Returns `None` if there are no shards.
     fn lacks<'a>(&self, shards: impl IntoIterator<Item = &'a str>) -> Option<String> {
         let mut shards = shards.into_iter().peekable();
         shards.peek()?;
@@ -129,11 +130,11 @@ impl View<'_> {
             for (host, standing) in standings(group) {
                 let of_pod = || self.facts.pods.get(&host)?.trouble.as_ref();
                 let how = match group.troubles.get(&host).or_else(of_pod) {
-                    Some(trouble) => format!("not well ({trouble})"),
-                    None if !group.wanted.contains(&host) => "to be deleted".to_owned(),
+                    Some(trouble) => format!("unhealthy ({trouble})"),
+                    None if !group.wanted.contains(&host) => "being removed".to_owned(),
                     None if group.counts_on(&host) => continue,
                     None => match self.facts.unreachable_machine(&host) {
-                        Some(machine) => format!("away with the machine {machine}"),
+                        Some(machine) => format!("down because node {machine} is unreachable"),
                         None => standing.to_lowercase(),
                     },
                 };
@@ -144,11 +145,11 @@ impl View<'_> {
             [shard] => format!("the replica of {shard} on {host} is {how}"),
             _ => format!("the replicas of {} on {host} are {how}", shards.join(", ")),
         });
-        joined(described).or_else(|| Some("the replicas are changing their membership".to_owned()))
+        joined(described).or_else(|| Some("a membership change is in progress".to_owned()))
     }
 }
 
-/// How each copy stands, by its pod.
+/// The state of each replica by pod name, as it appears in the status.
 pub(super) fn standings(group: &GroupFacts) -> BTreeMap<String, String> {
     let text = |standing: &Standing| match standing {
         Standing::Filling { percent } => format!("Filling {} %", percent - percent % PERCENT_STEP),

@@ -20,7 +20,7 @@ impl Case {
         self.stands_with(Pending::default(), phase, others)
     }
 
-    /// Checks the phase, and the conditions that are not as at rest.
+    /// Checks the phase, and the conditions that differ from those of a stable cluster.
     fn stands_with(&self, pending: Pending, phase: &str, others: &[&str]) -> KvClusterStatus {
         let mut expected = [
             "Available=True AllArcsServed",
@@ -43,7 +43,7 @@ impl Case {
 }
 
 #[test]
-fn a_cluster_at_rest() {
+fn a_stable_cluster_is_running() {
     let told = at_rest(2).stands("Running", &[]);
     assert_eq!((told.replicas, told.ready_replicas), (2, 2));
     assert_eq!(told.ready.as_deref(), Some("2/2"));
@@ -54,7 +54,7 @@ fn a_cluster_at_rest() {
 }
 
 #[test]
-fn data_that_cannot_be_read() {
+fn unreadable_data_degrades_the_cluster() {
     let mut case = at_rest(2);
     case.ring.servers[1].error = Some("store/engine/1/tables/5 cannot be read".to_owned());
     let told = case.stands("DataUnreadable", &["Degraded=True DataUnreadable"]);
@@ -64,7 +64,7 @@ fn data_that_cannot_be_read() {
 }
 
 #[test]
-fn the_first_ring() {
+fn bootstrapping_is_reported() {
     let mut case = at_rest(2);
     case.document = None;
     case.ring = Status {
@@ -76,11 +76,11 @@ fn the_first_ring() {
     case.stands("Bootstrapping", &starting);
     case.pod("demo-1").trouble = Some("no room".to_owned());
     let told = case.told(&KvClusterStatus::default(), 1);
-    assert_eq!(told.conditions[1].message, "demo-1 does not run: no room");
+    assert_eq!(told.conditions[1].message, "demo-1 is not running: no room");
 }
 
 #[test]
-fn a_change_of_size() {
+fn scaling_is_reported_with_its_progress() {
     let mut case = at_rest(2);
     case.cluster.spec.replicas = 3;
     case.ring.state = ClusterState::Blocked;
@@ -102,7 +102,7 @@ fn a_change_of_size() {
 }
 
 #[test]
-fn what_time_alone_does_not_mend() {
+fn a_problem_that_will_not_resolve_itself_is_reported_as_blocked() {
     let blocked = ["Progressing=False Blocked", "Degraded=True Blocked"];
     let mut case = at_rest(2);
     case.ring.state = ClusterState::Blocked;
@@ -117,19 +117,19 @@ fn what_time_alone_does_not_mend() {
 }
 
 #[test]
-fn a_server_that_does_not_answer() {
+fn an_unreachable_shard_makes_the_cluster_unavailable() {
     let mut case = at_rest(2);
     case.ring.state = ClusterState::Blocked;
     case.ring.servers[1].ready = false;
     case.ring.servers[1].error = Some("no answer in 2000 ms".to_owned());
     let away = ["Available=False ServersUnavailable", "Degraded=True ServersUnavailable"];
     let told = case.stands("ServersUnavailable", &away);
-    assert_eq!(told.conditions[0].message, "demo-1 does not serve: no answer in 2000 ms");
+    assert_eq!(told.conditions[0].message, "demo-1 is not serving: no answer in 2000 ms");
     assert_eq!(told.ready.as_deref(), Some("1/2"));
     case.facts.pods.remove("demo-1");
     let told =
         case.stands("ServersUnavailable", &[away[0], away[1], "Progressing=True Restarting"]);
-    let message = "demo-1 has no pod; kubectl events --for statefulset/demo says why";
+    let message = "demo-1 has no pod; see kubectl events --for statefulset/demo";
     assert_eq!(told.conditions[0].message, message);
 }
 
@@ -147,7 +147,7 @@ fn a_lost_volume_names_the_remedy() {
 }
 
 #[test]
-fn pods_and_volumes_that_are_behind() {
+fn pending_pod_updates_and_volume_expansions_are_reported() {
     let case = at_rest(2);
     let pending = Pending { outdated_pods: 1, growing_volumes: 1, is_workload_stale: false };
     case.stands_with(pending, "Rolling", &["Progressing=True Rolling"]);
@@ -156,7 +156,7 @@ fn pods_and_volumes_that_are_behind() {
 }
 
 #[test]
-fn a_volume_that_cannot_grow_names_both_ways_out() {
+fn a_volume_that_cannot_grow_names_both_remedies() {
     let mut case = at_rest(2);
     case.cluster.storage_bytes = 2 << 30;
     case.claim("demo-1").capacity = "1Gi".to_owned();
@@ -164,15 +164,15 @@ fn a_volume_that_cannot_grow_names_both_ways_out() {
     case.claim("demo-1").resize_error = Some("quota".to_owned());
     let told = case.stands("VolumesCannotGrow", &["Degraded=True VolumesCannotGrow"]);
     let message = &told.conditions[2].message;
-    assert!(message.contains("the volume of demo-1 stays at 1Gi: quota; have the"), "{message}");
+    assert!(message.contains("the 1Gi volume of demo-1: quota; allow expansion"), "{message}");
     assert_eq!(told.volume_size.as_deref(), Some("1Gi"));
-    // As it is once the wish is taken back: the claim still asks for more.
+    // The size has been reverted in the spec, although the PVC still requests more.
     case.claim("demo-1").capacity = "2Gi".to_owned();
     case.stands("Running", &[]);
 }
 
 #[test]
-fn a_condition_keeps_its_time_for_as_long_as_it_holds() {
+fn a_condition_keeps_its_transition_time_while_its_status_is_unchanged() {
     let mut case = at_rest(2);
     let first = case.told(&KvClusterStatus::default(), 1);
     assert_eq!(case.told(&first, 2), first);
@@ -185,7 +185,7 @@ fn a_condition_keeps_its_time_for_as_long_as_it_holds() {
 }
 
 #[test]
-fn an_obstacle_leaves_what_is_not_known_as_it_was() {
+fn a_reconcile_error_preserves_the_rest_of_the_status() {
     let before = at_rest(2).told(&KvClusterStatus::default(), 1);
     let why = "replicas: 0 is too few";
     for (obstacle, phase, changed) in [
@@ -207,7 +207,7 @@ fn an_obstacle_leaves_what_is_not_known_as_it_was() {
 }
 
 #[test]
-fn missing_and_crowded_copies_are_named() {
+fn missing_and_colocated_replicas_are_named() {
     let mut case = with_copies(3);
     let before = case.told(&KvClusterStatus::default(), 1);
     assert_eq!((before.copies.as_deref(), before.phase.as_deref()), (Some("3/3"), Some("Running")));
@@ -216,29 +216,30 @@ fn missing_and_crowded_copies_are_named() {
     let told = case.told(&before, 2);
     assert_eq!(told.copies.as_deref(), Some("2/3"));
     for (of, reason, start) in [
-        (ConditionType::Available, "AllArcsServed", "every key"),
+        (ConditionType::Available, "AllArcsServed", "all shards"),
         (
             ConditionType::Degraded,
             "CopiesMissing",
             "the replicas of demo-0, demo-1, demo-2 on demo-1 are filling 40 %",
         ),
-        (ConditionType::Spread, "SharedMachine", "demo-0, demo-1 share a machine"),
+        (ConditionType::Spread, "SharedMachine", "demo-0, demo-1 share a node"),
     ] {
-        let found = told.condition(of).expect("it is told");
+        let found = told.condition(of).expect("the condition is set");
         assert!(found.reason == reason && found.message.starts_with(start), "{found:?}");
     }
     let message = |case: &Case| {
         case.told(&before, 3)
             .condition(ConditionType::Degraded)
-            .expect("it is told")
+            .expect("the condition is set")
             .message
             .clone()
     };
     case.copies_on("demo-1", Standing::Complete);
-    assert!(message(&case).starts_with("demo-0, demo-1 share a machine"), "{}", message(&case));
+    assert!(message(&case).starts_with("demo-0, demo-1 share a node"), "{}", message(&case));
     case.copies_on("demo-2", Standing::Away);
     case.machine("m2").health = Health::Unreachable;
-    let away = "the replicas of demo-0, demo-1, demo-2 on demo-2 are away with the machine m2";
+    let away =
+        "the replicas of demo-0, demo-1, demo-2 on demo-2 are down because node m2 is unreachable";
     assert_eq!(message(&case), away);
 }
 
@@ -274,7 +275,7 @@ fn ready_is_true_only_in_the_desired_state() {
 }
 
 #[test]
-fn a_shared_machine_is_degraded_until_both_pods_are_seen_apart() {
+fn a_shared_node_is_degraded_until_the_pods_are_observed_on_different_nodes() {
     let mut case = with_copies(3);
     case.pod("demo-1").machine = Some("m0".to_owned());
     let degraded = "Degraded=True SharedMachine";
@@ -306,7 +307,7 @@ fn an_outage_decides_the_phase_and_names_each_cause_once() {
 }
 
 #[test]
-fn a_cluster_that_goes_on_from_its_last_replica_stays_degraded() {
+fn a_cluster_that_continues_from_its_last_replica_stays_degraded() {
     let mut case = with_copies(3);
     let healthy = case.told(&KvClusterStatus::default(), 1);
     case.server("demo-0").ready = false;
@@ -317,23 +318,23 @@ fn a_cluster_that_goes_on_from_its_last_replica_stays_degraded() {
     }
     case.facts.copies.groups.values_mut().for_each(|group| group.n_voters = 1);
     assert_eq!(case.told(&down, 3).phase.as_deref(), Some("CopiesMissing"));
-    assert_eq!(case.told(&healthy, 3).phase.as_deref(), Some("Copying"), "as from one to three");
+    assert_eq!(case.told(&healthy, 3).phase.as_deref(), Some("Copying"), "as when raising copies");
 }
 
 #[test]
-fn a_claim_that_is_being_deleted_is_named_with_a_remedy_that_works() {
+fn a_terminating_pvc_is_reported_with_an_applicable_remedy() {
     let blocked = |case: &Case| case.view(|view| view.blocked()).unwrap_or_default();
     let (mut single, mut case) = (at_rest(3), with_copies(3));
     single.pod("demo-1").machine = Some("m1".to_owned());
     single.claim("demo-1").is_terminating = true;
-    assert!(blocked(&single).contains("Set spec.copies to 3, or scale down"));
+    assert!(blocked(&single).contains("set spec.copies to 3, or scale down"));
     case.claim("demo-1").is_terminating = true;
     case.copies_on("demo-2", Standing::Empty);
-    assert!(blocked(&case).contains("Wait: the operator replaces the pod"));
+    assert!(blocked(&case).contains("The operator will replace the pod"));
     case.facts.pods.remove("demo-1");
     assert_eq!(blocked(&case), "");
     case.claim("demo-1").finalizers.push("example.com/backup".to_owned());
     assert!(
-        blocked(&case).contains("data-demo-1, which is held up by the finalizers example.com/")
+        blocked(&case).contains("data-demo-1, which is blocked by the finalizers example.com/")
     );
 }

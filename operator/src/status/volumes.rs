@@ -1,4 +1,4 @@
-//! Pure. What the status says about volume claims that are being deleted, or will be.
+//! Pure. The parts of the status that describe pending and scheduled PVC deletions.
 
 use crd::ConditionType::Degraded;
 use crd::{KvClusterStatus, VolumeReplacement};
@@ -12,7 +12,10 @@ use crate::view::View;
 /// are derived from `Degraded` follow when the caller summarizes the status.
 pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterStatus {
     let canceled = std::mem::take(&mut status.volume_replacements).into_iter().map(|it| {
-        format!("the PVC {} ({}) is kept while the cluster is not reconciled", it.claim, it.reason)
+        format!(
+            "PVC {} ({}) is kept while the cluster is not being reconciled",
+            it.claim, it.reason
+        )
     });
     let degraded = status.conditions.iter_mut().find(|it| it.type_ == Degraded.as_str());
     if let Some((degraded, message)) = degraded.zip(joined(canceled)) {
@@ -22,7 +25,7 @@ pub(crate) fn without_announcements(mut status: KvClusterStatus) -> KvClusterSta
 }
 
 impl View<'_> {
-    /// The announcements of deletions.
+    /// The value of `status.volumeReplacements`.
     pub(super) fn volume_replacements(&self) -> Vec<VolumeReplacement> {
         let announced = self.decisions().filter_map(|(claim, decision)| match decision {
             VolumeDecision::Keep(..) => None,
@@ -34,18 +37,18 @@ impl View<'_> {
         announced.collect()
     }
 
-    /// Which claims are going to be deleted or are kept, and why.
+    /// Describes which PVCs will be deleted or kept, and why.
     pub(super) fn volume_decisions(&self) -> Option<String> {
         joined(self.decisions().map(|(claim, decision)| decision.describe(claim)))
     }
 
-    /// The pods that are down for their volumes.
+    /// Describes the pods that are down because their volumes are unreachable.
     pub(super) fn unreachable_volumes(&self) -> Option<String> {
         let down = self.facts.copies.volumes.keys().filter(|pod| self.facts.is_silent(pod));
-        joined(down.map(|pod| format!("other pods have the replicas of {pod}")))
+        joined(down.map(|pod| format!("the replicas of pod {pod} have moved to other pods")))
     }
 
-    /// Claims whose deletion is stuck, or would lose data, with the remedy.
+    /// Describes a PVC whose deletion is stuck or would lose data, with the remedy.
     pub(super) fn ending_claims(&self) -> Option<String> {
         let mut ending = self.facts.claims.iter().filter(|(_, claim)| claim.is_terminating);
         ending.find_map(|(server, claim)| {
@@ -54,20 +57,20 @@ impl View<'_> {
                 let finalizers = claim.finalizers.join(", ");
                 return (self.is_wanted(server) && !finalizers.is_empty()).then(|| {
                     format!(
-                        "the pod {server} waits for the deletion of the volume claim {name}, which \
-                         is held up by the finalizers {finalizers}. Have their owners release it"
+                        "pod {server} is waiting for the deletion of PVC {name}, which is \
+                         blocked by the finalizers {finalizers}. Check their controllers"
                     )
                 });
             }
             let is_member = self.server(server).is_some_and(|it| it.role == ServerRole::Member);
             let remedy = match self.cluster.copies {
-                1 => "Set spec.copies to 3, or scale down below this server; both save its data",
-                _ => "Wait: the operator replaces the pod once the other replicas are complete",
+                1 => "To save the data, set spec.copies to 3, or scale down to remove this shard",
+                _ => "The operator will replace the pod once the other replicas are in sync",
             };
             (is_member && !self.outlives(server)).then(|| {
                 format!(
-                    "the volume claim {name} is being deleted: its data goes as soon as the pod \
-                     {server} ends. Do not restart it. {remedy}"
+                    "PVC {name} is being deleted, and its data will be lost as soon as pod \
+                     {server} terminates. Do not restart the pod. {remedy}"
                 )
             })
         })

@@ -6,7 +6,7 @@ use super::*;
 use crate::tests::{client, refused};
 use crate::validate::tests::valid;
 
-/// UID and version of a claim.
+/// The UID and resource version of a PVC.
 type Claim = (&'static str, &'static str);
 
 fn cluster() -> Value {
@@ -20,8 +20,7 @@ fn cluster() -> Value {
     })
 }
 
-/// The API server as far as a step asks it: the cluster `demo` with one server, and one claim.
-/// Preconditions are what the real one takes them for.
+/// A fake API server with the single-shard cluster `demo` and one PVC. It enforces preconditions.
 fn answer(claim: &mut Option<Claim>, method: &str, path: &str, sent: &Value) -> (u16, Value) {
     let set = json!({ "metadata": { "name": "demo" }, "spec": { "replicas": 1 } });
     match (method, path.rsplit('/').next(), *claim) {
@@ -41,12 +40,12 @@ fn answer(claim: &mut Option<Claim>, method: &str, path: &str, sent: &Value) -> 
 }
 
 #[tokio::test]
-async fn a_claim_goes_only_as_it_was_planned() {
+async fn a_pvc_is_deleted_only_at_the_observed_uid_and_version() {
     for (there, is_deleted) in [
         (("first", "7"), true),
-        // Another one has taken its name.
+        // Another PVC has taken its name.
         (("second", "9"), false),
-        // It has changed.
+        // The PVC was modified.
         (("first", "8"), false),
     ] {
         let claim = Arc::new(Mutex::new(Some(there)));
@@ -68,7 +67,7 @@ async fn a_claim_goes_only_as_it_was_planned() {
 }
 
 #[tokio::test]
-async fn a_claim_stays_if_its_node_has_just_returned_or_the_specification_has_changed() {
+async fn a_pvc_is_kept_if_its_node_has_just_recovered_or_the_spec_has_changed() {
     for (ready, generation, is_deleted) in
         [("Unknown", 7, true), ("True", 7, false), ("Unknown", 8, false)]
     {

@@ -1,4 +1,4 @@
-//! Pure. What no rule of an older definition may have let through.
+//! Pure. Tests of invalid specs that an older CRD may have accepted.
 
 use serde_json::{Value, json};
 
@@ -34,37 +34,37 @@ fn everything_has_a_default() {
 }
 
 #[test]
-fn a_pull_secret_that_an_older_definition_let_through_twice_is_named_once() {
+fn duplicate_pull_secrets_are_removed() {
     let secrets = json!([{ "name": "b" }, { "name": "a" }, { "name": "b" }, { "name": "" }]);
     let secrets = valid(&json!({ "imagePullSecrets": secrets })).spec.image_pull_secrets;
     assert_eq!(secrets.iter().map(|one| &*one.name).collect::<Vec<_>>(), ["b", "a"]);
 }
 
 #[test]
-fn names_that_cannot_be_those_of_services_are_refused() {
+fn names_that_are_invalid_for_services_are_rejected() {
     for name in ["1demo", "demo.eu", "demo-", "Demo", "demo-nodes", "demo-router", &"a".repeat(41)]
     {
-        assert!(refusal(name, &json!({})).contains("create a KvCluster with"), "{name}");
+        assert!(refusal(name, &json!({})).contains("create a KvCluster whose"), "{name}");
     }
     let longest = "a".repeat(40);
     assert!(validate(&cluster(&longest, &json!({})), ClusterId(7), "own").is_ok());
 }
 
 #[test]
-fn each_refusal_says_what_to_change() {
+fn each_error_says_what_to_change() {
     for (spec, says) in [
-        (json!({ "replicas": 0 }), "replicas is 0: change it to 1 to 256"),
-        (json!({ "replicas": 257 }), "change it to 1 to 256"),
-        (json!({ "virtualNodes": 1001 }), "virtualNodes is 1001: change it to 1 to 1000"),
+        (json!({ "replicas": 0 }), "replicas is 0; set it between 1 and 256"),
+        (json!({ "replicas": 257 }), "set it between 1 and 256"),
+        (json!({ "virtualNodes": 1001 }), "virtualNodes is 1001; set it between 1 and 1000"),
         (json!({ "router": { "replicas": 0 } }), "router.replicas is 0"),
-        (json!({ "rebalance": { "parallelHandoffs": 65 } }), "change it to 1 to 64"),
+        (json!({ "rebalance": { "parallelHandoffs": 65 } }), "set it between 1 and 64"),
         (json!({ "rebalance": { "maxBytesPerSecond": 1023 } }), "maxBytesPerSecond is 1023"),
         (json!({ "storage": { "size": "big" } }), "such as 10Gi"),
         (json!({ "storage": { "size": "67108863" } }), "at least 64Mi"),
-        (json!({ "image": "" }), "leave it out for the operator's own"),
-        (json!({ "image": "ringkv: 1" }), "leave it out for the operator's own"),
-        (json!({ "auth": { "existingSecret": "" } }), "name a Secret of yours"),
-        (json!({ "auth": { "existingSecret": "demo-internal" } }), "name a Secret of yours"),
+        (json!({ "image": "" }), "omit it to use the operator's image"),
+        (json!({ "image": "ringkv: 1" }), "omit it to use the operator's image"),
+        (json!({ "auth": { "existingSecret": "" } }), "name a Secret of your own"),
+        (json!({ "auth": { "existingSecret": "demo-internal" } }), "name a Secret of your own"),
     ] {
         let refusal = refusal("demo", &spec);
         assert!(refusal.contains(says), "{spec}: {refusal}");
@@ -72,7 +72,7 @@ fn each_refusal_says_what_to_change() {
 }
 
 #[test]
-fn only_an_explicit_one_lowers_the_replication_factor() {
+fn only_an_explicit_value_lowers_the_replication_factor() {
     for (spec, is_replicated, expected) in [
         (json!({}), false, Ok(1)),
         (json!({}), true, Ok(3)),
@@ -81,7 +81,8 @@ fn only_an_explicit_one_lowers_the_replication_factor() {
         (json!({ "replicas": 2 }), true, Err(true)),
     ] {
         let mut cluster = valid(&spec);
-        let kept = cluster.keep_copies(is_replicated).map_err(|why| why.contains("or copies to 1"));
+        let kept =
+            cluster.keep_copies(is_replicated).map_err(|why| why.contains("spec.copies to 1"));
         assert_eq!(kept.map(|()| cluster.copies), expected, "{spec}");
     }
 }

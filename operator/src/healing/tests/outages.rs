@@ -1,5 +1,5 @@
-//! The planner through random outages. Each deletion of a claim is judged by what really happened,
-//! and in the end the cluster has to be ready with its replicas apart.
+//! Runs the planner through random outages. Each PVC deletion is checked against the true state of
+//! the simulation, and in the end the cluster must be ready with its replicas spread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn fault() -> impl Strategy<Value = Fault> {
 
 struct Run {
     world: World,
-    /// The cluster at rest, to which each tick adds the state of the world.
+    /// The stable cluster, to which each tick adds the state of the world.
     case: Case,
     planner: Planner,
     status: KvClusterStatus,
@@ -54,7 +54,7 @@ struct Run {
     last_outage: u64,
     /// The last tick at which the node of each pod's volume was on.
     last_reachable: BTreeMap<String, u64>,
-    /// The reasons for which claims were deleted.
+    /// The reasons for which PVCs were deleted.
     deletions: BTreeSet<&'static str>,
 }
 
@@ -69,7 +69,7 @@ impl Run {
     }
 
     fn inject(&mut self, fault: Fault) {
-        // Losing a second disk before the first is replaced needs a person.
+        // Losing a second disk before the first is replaced needs manual intervention.
         let can_lose = self.is_converged();
         let (nodes, off) = (&mut self.world.nodes, Power::OffSince(self.world.tick));
         let mut switch = |number: usize, to: Power| {
@@ -137,7 +137,7 @@ impl Run {
         }
     }
 
-    /// The rule of ADR 22, by the true state of the world.
+    /// Checks a PVC deletion against the rule of ADR 22, using the true state of the world.
     fn judge(&self, pod: &str, wall: &Time) {
         let (world, slot) = (&self.world, &self.world.slots[pod]);
         assert_eq!(self.case.cluster.spec.pvc_retention_policy.when_replaced, PvcRetention::Delete);
@@ -159,7 +159,7 @@ impl Run {
             let is_gone = world.is_node_bound && world.nodes[slot.home.unwrap()] == Power::Deleted;
             assert!(is_gone || has_destination, "{pod} has nowhere to go");
         } else {
-            assert!(world.is_node_bound && has_destination, "the volume of {pod} is good");
+            assert!(world.is_node_bound && has_destination, "the volume of {pod} is healthy");
             assert!(world.pods_on(slot.node.unwrap()).count() > 1, "{pod} has its own node");
             assert!(world.slots.len() == 3 || slot.replicas.is_empty(), "{pod} was not vacated");
         }
@@ -188,7 +188,7 @@ impl Run {
 }
 
 #[test]
-fn no_claim_is_deleted_against_the_rule_and_the_cluster_converges() {
+fn no_pvc_is_deleted_against_the_rule_and_the_cluster_converges() {
     let faults = prop::collection::vec((fault(), 1..3 * AFTER), 0..10);
     let cases = (3..=5, 1..=4_usize, any::<bool>(), prop::bool::weighted(0.9), faults);
     let config = Config {

@@ -1,4 +1,4 @@
-//! The surroundings of the planner: nodes, a scheduler, volumes, and the replicas on them.
+//! The simulated environment of the planner: nodes, a scheduler, volumes, and replicas.
 
 use std::collections::BTreeMap;
 
@@ -9,24 +9,24 @@ use crate::facts::{Health, VolumeFacts};
 use crate::plan::{Replacement, Step};
 use crate::tests::{Case, HOSTNAME, at_rest, server, volume_on};
 
-/// After so many ticks Kubernetes notices that a node is off.
+/// Ticks until Kubernetes notices that a node is off.
 const NOTICED_AFTER: u64 = 3;
-/// So many ticks it takes to fill a replica.
+/// Ticks that a snapshot transfer takes.
 const FILL_TICKS: u64 = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Power {
     On,
     OffSince(u64),
-    /// With its disks and its Node object.
+    /// The node is gone, with its disks and its Node object.
     Deleted,
 }
 
-/// A server pod with its claim.
+/// A storage pod and its PVC.
 #[derive(Debug, Default)]
 pub(super) struct Slot {
     pub(super) node: Option<usize>,
-    /// Where its volume was made.
+    /// The node on which its volume was created.
     pub(super) home: Option<usize>,
     /// Its container does not start, as with a mistyped image.
     pub(super) is_broken: bool,
@@ -50,7 +50,7 @@ pub(super) struct World {
     pub(super) is_node_bound: bool,
     pub(super) nodes: Vec<Power>,
     pub(super) slots: BTreeMap<String, Slot>,
-    /// The ids of the replicas that vote, by shard.
+    /// The IDs of the voters, by shard.
     voters: BTreeMap<String, Vec<u64>>,
     last_id: u64,
 }
@@ -99,7 +99,7 @@ impl World {
         self.voting(shard).filter(|pod| self.runs(pod)).nth(1)
     }
 
-    /// Kubernetes ends and schedules pods, and leaders fill replicas and change their voters.
+    /// Advances one tick: pods terminate or are scheduled, and leaders add replicas as voters.
     pub(super) fn advance(&mut self) {
         self.tick += 1;
         let pods: Vec<String> = self.slots.keys().cloned().collect();
@@ -140,7 +140,7 @@ impl World {
         }
     }
 
-    /// What the pods answer.
+    /// The reports of the running pods.
     pub(super) fn hosts(&self) -> Hosts {
         let hosted = |pod: &String, shard: &String, replica: &Replica| {
             let followers =
@@ -172,7 +172,7 @@ impl World {
         Hosts(hosts.collect())
     }
 
-    /// What the Node object says, if there is one.
+    /// The health that the Node object reports, if it exists.
     pub(super) fn health(&self, node: usize) -> Option<Health> {
         match self.nodes[node] {
             Power::OffSince(tick) if self.tick > tick + NOTICED_AFTER => Some(Health::Unreachable),
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// What the API server and the coordinator report, on top of a cluster at rest.
+    /// Overwrites a stable cluster with what the API server and the coordinator would report.
     pub(super) fn describe(&self, case: &mut Case) {
         case.machines().clear();
         for number in 0..self.nodes.len() {
