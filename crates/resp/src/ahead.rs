@@ -1,15 +1,15 @@
-//! Pure. Commands that come while none can be taken, because their client writes all of a pipeline
-//! before it reads.
+//! Pure. Buffers input while a connection cannot accept more commands. Without this, a client that
+//! writes its whole pipeline before reading any reply would deadlock.
 
 use std::collections::VecDeque;
 
 use bytes::BytesMut;
 
-/// Bytes are kept in pieces of about this length: they are neither moved as more come, nor kept
-/// until the last of them is decoded.
+/// Approximate chunk size. Chunking avoids moving data as the queue grows, and frees memory as the
+/// queue is decoded.
 const PIECE_BYTES: usize = 64 << 10;
 
-/// Bytes behind those in the decoder's buffer.
+/// A queue of received bytes that have not yet been moved to the decoder's buffer.
 #[derive(Debug, Default)]
 pub struct ReadAhead {
     full: VecDeque<BytesMut>,
@@ -18,17 +18,17 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// How many bytes there are.
+    /// The number of queued bytes.
     pub fn len(&self) -> usize {
         self.full_bytes + self.last.len()
     }
 
-    /// Whether there are none.
+    /// Whether the queue is empty.
     pub fn is_empty(&self) -> bool {
         self.full.is_empty() && self.last.is_empty()
     }
 
-    /// Where the next bytes go, with room for some.
+    /// Returns the buffer to which newly received bytes should be appended.
     pub fn room(&mut self) -> &mut BytesMut {
         if self.last.len() >= PIECE_BYTES {
             self.full_bytes += self.last.len();
@@ -40,7 +40,7 @@ impl ReadAhead {
         &mut self.last
     }
 
-    /// Appends the next bytes to the decoder's buffer; false where there are none.
+    /// Moves the oldest chunk to the end of `buffer`. Returns false if the queue is empty.
     pub fn refill(&mut self, buffer: &mut BytesMut) -> bool {
         if self.is_empty() {
             return false;

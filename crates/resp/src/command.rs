@@ -1,4 +1,4 @@
-//! Pure. A decoded command: one frame and where its arguments are in it.
+//! Pure. A decoded command: its RESP frame and the position of each argument in that frame.
 
 use std::ops::Range;
 
@@ -10,13 +10,13 @@ use crate::{CommandDecoder, Decoded, Limits, encode};
 /// Commands up to this many arguments need no allocation; `SET k v PX 1 NX` has six.
 const INLINE_SPANS: usize = 6;
 
-/// What stands around most arguments, at most.
+/// Estimated framing overhead per argument, used to size the buffer.
 const HEADER_BYTES: usize = 14;
 
 /// One command as a client sent it.
 ///
-/// Its frame is a slice of the read buffer, and keeping the command or one of its
-/// [`Command::arg_bytes`] keeps that whole buffer: copy what is to be kept for long.
+/// The frame is a slice of the read buffer, so holding the command or a [`Command::arg_bytes`]
+/// slice keeps the whole buffer alive. Copy anything that is held for long.
 #[derive(Clone)]
 pub struct Command {
     frame: Bytes,
@@ -24,9 +24,9 @@ pub struct Command {
 }
 
 impl Command {
-    /// Encodes `args`, the name first, as a command.
+    /// Encodes `args` as a command. The first element is the command name.
     ///
-    /// Frames over 4 GiB have no spans for what is beyond, and arguments there read as absent.
+    /// Arguments that extend beyond the first 4 GiB of the frame read as absent.
     pub fn new<A: AsRef<[u8]>>(args: &[A]) -> Self {
         let n_bytes: usize = args.iter().map(|arg| arg.as_ref().len() + HEADER_BYTES).sum();
         let mut frame = BytesMut::with_capacity(n_bytes + HEADER_BYTES);
@@ -42,7 +42,7 @@ impl Command {
         Self { frame: frame.freeze(), spans }
     }
 
-    /// Reads a frame such as [`Command::raw`] gives; `None` where it is none.
+    /// Parses a frame as returned by [`Command::raw`]. Returns `None` if it is not a command.
     pub fn parse(frame: &[u8]) -> Option<Self> {
         let max = usize::MAX;
         let limits = Limits {
@@ -57,7 +57,7 @@ impl Command {
         }
     }
 
-    /// The frame of a command that begins with these words and goes on with those of another frame.
+    /// Builds the frame of a command that consists of `words` followed by the arguments in `frame`.
     pub fn frame_behind(words: &[&[u8]], frame: &Bytes) -> Bytes {
         let end = frame.iter().position(|byte| *byte == b'\r').unwrap_or(frame.len());
         let count = frame.get(1..end).and_then(parse_integer);
@@ -69,15 +69,15 @@ impl Command {
         whole.freeze()
     }
 
-    /// The command that some of the arguments are; `None` where there are not so many. Its
-    /// [`Command::raw`] is that of the whole.
+    /// Returns a range of the arguments as a command, or `None` if the range is out of bounds.
+    /// [`Command::raw`] on the result still returns the whole original frame.
     pub fn part(&self, args: Range<usize>) -> Option<Self> {
         let mut spans = Spans::default();
         self.spans.as_slice().get(args)?.iter().for_each(|span| spans.push(*span));
         Some(Self { frame: self.frame.clone(), spans })
     }
 
-    /// A copy that keeps nothing of the read buffer.
+    /// Returns a copy that does not keep the read buffer alive.
     #[must_use]
     pub fn detached(&self) -> Self {
         Self { frame: Bytes::copy_from_slice(&self.frame), spans: self.spans.clone() }
@@ -87,18 +87,18 @@ impl Command {
         Self { frame, spans }
     }
 
-    /// The name as sent; empty for a command without arguments, which no decoder gives.
+    /// The command name as sent. Empty if there are no arguments, which the decoder never produces.
     pub fn name(&self) -> &[u8] {
         self.arg(0).unwrap_or_default()
     }
 
-    /// Number of arguments, the name included.
+    /// The number of arguments, including the name.
     #[expect(clippy::len_without_is_empty, reason = "a decoded command is never empty")]
     pub fn len(&self) -> usize {
         self.spans.as_slice().len()
     }
 
-    /// Argument `index`; 0 is the name.
+    /// The argument at `index`. Index 0 is the name.
     #[inline]
     pub fn arg(&self, index: usize) -> Option<&[u8]> {
         self.spans.as_slice().get(index).map(|span| self.at(span))
@@ -109,33 +109,32 @@ impl Command {
         self.frame.get(span.start as usize..span.end as usize).unwrap_or_default()
     }
 
-    /// Argument `index` as a slice of the frame, not copied.
+    /// The argument at `index`, as a zero-copy slice of the frame.
     pub fn arg_bytes(&self, index: usize) -> Option<Bytes> {
         self.arg(index).map(|arg| self.frame.slice_ref(arg))
     }
 
-    /// All arguments, the name first.
+    /// All arguments, starting with the name.
     pub fn args(&self) -> impl ExactSizeIterator<Item = &[u8]> {
         self.spans.as_slice().iter().map(|span| self.at(span))
     }
 
-    /// The frame: an array of bulk strings in canonical form. That of an inline command is the
-    /// same command re-encoded.
+    /// The frame, as a canonical array of bulk strings. Inline commands are converted to this form.
     pub fn raw(&self) -> &Bytes {
         &self.frame
     }
 
-    /// The frame, without the spans.
+    /// Consumes the command and returns its frame.
     pub fn into_raw(self) -> Bytes {
         self.frame
     }
 
-    /// Whether the name is `word`, in whatever case.
+    /// Whether the name equals `word`, ignoring ASCII case.
     pub fn name_is(&self, word: &str) -> bool {
         is_keyword(self.name(), word)
     }
 
-    /// Whether argument `index` is `word`, in whatever case.
+    /// Whether the argument at `index` equals `word`, ignoring ASCII case.
     pub fn arg_is(&self, index: usize, word: &str) -> bool {
         self.arg(index).is_some_and(|arg| is_keyword(arg, word))
     }
@@ -155,12 +154,12 @@ impl std::fmt::Debug for Command {
     }
 }
 
-/// Whether `arg` is `word`, in whatever case (ASCII).
+/// Whether `arg` equals `word`, ignoring ASCII case.
 pub fn is_keyword(arg: &[u8], word: &str) -> bool {
     arg.eq_ignore_ascii_case(word.as_bytes())
 }
 
-/// Where an argument is in its frame.
+/// The byte range of an argument within its frame.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Span {
     start: u32,
@@ -168,14 +167,14 @@ pub(crate) struct Span {
 }
 
 impl Span {
-    /// `None` beyond 4 GiB, where the decoder's limit lets no frame come.
+    /// Returns `None` beyond 4 GiB. The decoder rejects frames of that size.
     #[inline]
     pub(crate) fn new(start: usize, end: usize) -> Option<Self> {
         Some(Self { start: u32::try_from(start).ok()?, end: u32::try_from(end).ok()? })
     }
 }
 
-/// The spans of a command, in the struct itself while they are few.
+/// The spans of a command, stored inline up to [`INLINE_SPANS`] and on the heap beyond that.
 #[derive(Debug, Clone)]
 pub(crate) enum Spans {
     Few { count: u8, spans: [Span; INLINE_SPANS] },
@@ -208,7 +207,7 @@ impl Spans {
         }
     }
 
-    /// The first word, which is the command's name.
+    /// The first argument, which is the command name.
     pub(crate) fn first_in<'a>(&self, frame: &'a [u8]) -> Option<&'a [u8]> {
         let span = self.as_slice().first()?;
         frame.get(span.start as usize..span.end as usize)

@@ -1,5 +1,5 @@
-//! Pure. The commands that ringkv knows: how many arguments each takes, where its keys are, and
-//! what kind it is. Nodes and routers decide from this one table.
+//! Pure. The command table: the arity, key positions and kind of every supported command. Shards
+//! and routers share this table.
 
 mod missing;
 mod table;
@@ -10,83 +10,83 @@ pub use table::{COMMANDS, Id};
 use crate::Command;
 use crate::number::parse_integer;
 
-/// One command.
+/// One row of the command table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommandSpec {
-    /// Which one, for a `match`.
+    /// The command's identifier, for use in a `match`.
     pub id: Id,
-    /// Its name in lower case.
+    /// The name, in lower case.
     pub name: &'static str,
-    /// The number of words, name included; negative: at least that many.
+    /// The number of arguments, including the name. A negative value `-n` means at least `n`.
     pub arity: i32,
-    /// Where the keys are.
+    /// The positions of the keys.
     pub keys: Keys,
-    /// What it does, coarsely.
+    /// The category, which determines where the command runs.
     pub kind: Kind,
-    /// How it goes where its keys live on several servers.
+    /// How the command is handled if its keys belong to several shards.
     pub spread: Spread,
-    /// The Redis version that brought it.
+    /// The Redis version that introduced the command.
     pub since: &'static str,
-    /// One line for `COMMAND DOCS`.
+    /// The one-line summary for `COMMAND DOCS`.
     pub summary: &'static str,
-    /// What follows its name. `[a]` may be left out, of `(a|b)` one is given, and what ends in
-    /// `...` may come several times. A word in capitals stands for itself.
+    /// The syntax of the arguments: `[a]` is optional, `(a|b)` is a choice, a trailing `...` allows
+    /// repetition, and upper-case words are literal.
     pub syntax: &'static str,
 }
 
-/// The places of the keys among the words of a command (the name is word 0).
+/// The positions of the keys among a command's arguments. The name is at position 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Keys {
-    /// The first key; 0: no keys.
+    /// The position of the first key, or 0 if the command has no keys.
     pub first: usize,
-    /// The last key; negative counts from the end, -1 is the last word. 0: the word before the
-    /// first key says how many there are.
+    /// The position of the last key. Negative values count from the end, so -1 is the last
+    /// argument. 0 means that the argument before the first key holds the number of keys.
     pub last: i32,
-    /// From key to key.
+    /// The distance between consecutive keys.
     pub step: usize,
 }
 
-/// What a command does, coarsely.
+/// The category of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// About the connection; answered by whom the client is connected to.
+    /// Concerns the connection. Handled by the process that the client is connected to.
     Connection,
-    /// About the server; answered by whom the client is connected to.
+    /// Concerns the server. Handled by the process that the client is connected to.
     Server,
     /// Reads its keys.
     Read,
     /// Reads and writes its keys.
     Write,
-    /// About all keys of the cluster: goes range by range.
+    /// Operates on the whole keyspace, one range at a time.
     Range,
-    /// Between routers and nodes; a router takes none of them from a client.
+    /// Internal to routers and shards. Routers do not accept these commands from clients.
     Node,
 }
 
-/// How the answers for the keys of one command make one answer.
+/// How a command is split across shards, and how their replies are merged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Spread {
-    /// One key, or none: nothing to spread.
+    /// The command has at most one key and is never split.
     One,
-    /// An array with one element a key, in order.
+    /// The reply is an array with one element per key, in order.
     Elements,
-    /// `OK` from each.
+    /// The reply is `OK` if every shard replies `OK`.
     Ok,
-    /// The sum of the numbers.
+    /// The reply is the sum of the shards' integer replies.
     Sum,
-    /// The keys have to be equal, as different keys may live apart.
+    /// The command cannot be split, so its keys must be in the same slot.
     Together,
-    /// The versions of the keys, which whoever the client is connected to keeps for EXEC.
+    /// The replies are key versions, which the client's connection stores until EXEC.
     Versions,
 }
 
-/// The longest key that servers store.
+/// Maximum length of a stored key, in bytes.
 pub const MAX_KEY_BYTES: usize = 65_519;
 
-/// Whether a key can be stored.
+/// Checks `key` against [`MAX_KEY_BYTES`].
 ///
 /// # Errors
-/// The text of the error reply.
+/// Returns the text of the error reply if the key is too long.
 #[inline]
 pub fn check_key_length(key: &[u8]) -> Result<(), String> {
     #[cold]
@@ -100,39 +100,39 @@ pub fn check_key_length(key: &[u8]) -> Result<(), String> {
 }
 
 impl CommandSpec {
-    /// Whether every key of a command can be stored.
+    /// Checks every key of `command` against [`MAX_KEY_BYTES`].
     ///
     /// # Errors
-    /// The text of the error reply.
+    /// Returns the text of the error reply if a key is too long.
     pub fn check_keys(&self, command: &Command) -> Result<(), String> {
         let mut keys = self.key_places(command).filter_map(|place| command.arg(place));
         keys.try_for_each(check_key_length)
     }
 
-    /// Whether a command of so many words, name included, may be this one.
+    /// Whether `words` arguments, including the name, satisfy the arity and form complete key-value
+    /// pairs if the command requires them.
     pub fn takes(&self, words: usize) -> bool {
         let in_pairs = self.keys.step != 2 || words % 2 == 1;
         in_pairs && self.has_arity(words)
     }
 
-    /// Whether it runs a script.
+    /// Whether the command runs a script.
     pub const fn is_script(&self) -> bool {
         matches!(self.id, Id::Eval | Id::EvalRo | Id::EvalSha | Id::EvalShaRo)
     }
 
-    /// Whether its first argument is the one key that it uses.
+    /// Whether the command's first argument is the only key that it accesses.
     pub fn has_one_key(&self) -> bool {
         self.keys.first == 1 && self.keys.last == 1 && self.id != Id::Move
     }
 
-    /// Whether so many words, name included, are enough and not too many; whether they come in
-    /// pairs where they have to is not looked at.
+    /// Whether `words` arguments, including the name, satisfy the arity. Does not check pairs.
     pub fn has_arity(&self, words: usize) -> bool {
         let arity = self.arity.unsigned_abs() as usize;
         if self.arity < 0 { words >= arity } else { words == arity }
     }
 
-    /// The places of the keys in a command.
+    /// Iterates over the positions of the keys in `command`.
     pub fn key_places(&self, command: &Command) -> impl Iterator<Item = usize> + use<> {
         let Keys { first, last, step } = self.keys;
         let words = command.len();
@@ -149,13 +149,13 @@ impl CommandSpec {
         range.step_by(step.max(1))
     }
 
-    /// The error for a command with a wrong number of words.
+    /// The error text for a wrong number of arguments.
     pub fn arity_error(&self) -> String {
         arity_error(self.name)
     }
 }
 
-/// The command of that name, in any ASCII case.
+/// Looks up a command by name, ignoring ASCII case.
 pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     let mut buffer = [0; 24];
     let lower = buffer.get_mut(..name.len())?;
@@ -167,8 +167,8 @@ pub fn lookup(name: &[u8]) -> Option<&'static CommandSpec> {
     same_letter.get(at)
 }
 
-/// Where the commands of each letter begin in the table, and where those of the last one end.
-#[expect(clippy::indexing_slicing, reason = "the compiler does it")]
+/// The table index of the first command for each initial letter, followed by the table's end.
+#[expect(clippy::indexing_slicing, reason = "evaluated at compile time")]
 const BY_LETTER: [usize; 27] = {
     let (mut places, mut letter) = ([0; 27], 0);
     while letter < places.len() {
@@ -184,13 +184,13 @@ const BY_LETTER: [usize; 27] = {
     places
 };
 
-/// The error for a wrong number of words; `name` is `get` or, with subcommand, `client|id`.
+/// The error text for a wrong number of arguments. `name` has the form `get` or `client|id`.
 pub fn arity_error(name: &str) -> String {
     format!("ERR wrong number of arguments for '{name}' command")
 }
 
-/// The error for a command that is not in the table: Redis' text, followed by the missing feature
-/// if Redis has the command. What was sent is shortened so that it fits into one error line.
+/// The error text for a command that is not in the table: Redis' message, followed by the missing
+/// feature if Redis has the command. Client input is truncated to fit on one line.
 pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a [u8]>) -> String {
     const SHOWN: usize = 128;
     let mut beginning = String::new();
@@ -203,7 +203,7 @@ pub fn unknown_command_error<'a>(name: &[u8], args: impl IntoIterator<Item = &'a
     format!("ERR unknown command '{name}', with args beginning with: {beginning}{hint}")
 }
 
-/// The error for an unknown subcommand of a container such as `CLIENT`.
+/// The error text for an unknown subcommand of a container command such as `CLIENT`.
 pub fn unknown_subcommand_error(container: &str, subcommand: &[u8]) -> String {
     let container = container.to_ascii_uppercase();
     let subcommand = printable(subcommand, 128);

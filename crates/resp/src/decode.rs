@@ -1,4 +1,4 @@
-//! Pure. The server side's decoder: commands out of a byte stream.
+//! Pure. The server-side decoder, which extracts commands from a byte stream.
 
 use std::mem;
 
@@ -10,28 +10,28 @@ use crate::inline;
 use crate::limits::{Limits, MAX_BULK_BYTES};
 use crate::number::{self, NumberLine};
 
-/// The first byte of a client that begins with TLS. What follows it may hold lines that a web page
-/// has chosen, so none is looked for.
+/// The first byte of a TLS handshake. A web page may control the bytes that follow, so they are
+/// never parsed as inline commands.
 const TLS_HANDSHAKE: u8 = 0x16;
 
-/// What the decoder found.
+/// One item produced by [`CommandDecoder`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Decoded {
     /// A command to run.
     Command(Command),
-    /// A command over a limit, to be answered with the error that [`Refusal::encode`] writes.
+    /// A command that exceeded a limit. [`Refusal::encode`] writes the error reply.
     Refused(Refusal),
 }
 
-/// Finds commands in the bytes of one connection.
+/// Incrementally decodes the commands of one connection.
 ///
-/// The caller appends to the buffer as bytes arrive and takes nothing out of it; the decoder
-/// remembers how far it got.
+/// The caller appends to the buffer as bytes arrive and must not remove anything from it, because
+/// the decoder remembers its position.
 #[derive(Debug)]
 pub struct CommandDecoder {
     limits: Limits,
     state: State,
-    /// The frame at hand in [`State::Frame`]; here and not in the state, to be built in place.
+    /// The current frame in [`State::Frame`]. Stored outside the enum so that it is built in place.
     frame: Frame,
 }
 
@@ -39,17 +39,17 @@ pub struct CommandDecoder {
 enum State {
     /// Before the first byte of a command.
     Start,
-    /// In a line of which `scanned` bytes hold no line end.
+    /// In an inline command whose first `scanned` bytes contain no newline.
     Inline { scanned: usize },
     /// In an array of bulk strings.
     Frame,
-    /// Dropping the rest of a frame over a limit.
+    /// Discarding the rest of a frame that exceeded a limit.
     Skip(Skip),
-    /// Nothing after an error can be trusted.
+    /// A protocol error occurred, so the rest of the stream cannot be parsed.
     Failed(ProtocolError),
 }
 
-/// A frame in the buffer, understood up to the header of its next argument.
+/// A frame in the buffer, parsed up to the header of its next argument.
 #[derive(Debug, Default)]
 struct Frame {
     args_left: usize,
@@ -57,27 +57,27 @@ struct Frame {
     spans: Spans,
 }
 
-/// A refused frame; what was received of it is out of the buffer.
+/// A rejected frame. The bytes received so far have been removed from the buffer.
 #[derive(Debug)]
 struct Skip {
     refusal: Refusal,
     args_left: usize,
-    /// Bytes left of the argument being dropped, before its CRLF.
+    /// Remaining bytes of the argument being discarded, excluding its CRLF.
     bulk_left: Option<usize>,
 }
 
 impl CommandDecoder {
-    /// A decoder at the start of a connection.
+    /// Creates a decoder for a new connection.
     pub fn new(limits: Limits) -> Self {
         let mut decoder = Self { limits, state: State::Start, frame: Frame::default() };
         decoder.set_limits(limits);
         decoder
     }
 
-    /// Takes the next command out of `buffer`; `None` when more bytes are needed.
+    /// Removes the next command from `buffer`. Returns `None` if more bytes are needed.
     ///
-    /// Empty lines and empty arrays are passed over, as in Redis. After an error every further
-    /// call gives the same error.
+    /// Empty lines and empty arrays are skipped, as in Redis. After an error, every further call
+    /// returns the same error.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Decoded>, ProtocolError> {
         let result = self.advance(buffer);
         if let Err(error) = result {
@@ -86,8 +86,8 @@ impl CommandDecoder {
         result
     }
 
-    /// How many bytes beyond those in `buffer` the argument at hand needs, 0 if unknown. A hint
-    /// for the size of the next read; not to be reserved whole, for the peer chose it.
+    /// Returns how many more bytes the current argument needs, or 0 if unknown. This is only a hint
+    /// for sizing the next read: the peer controls the value, so do not allocate it all up front.
     pub fn missing(&self, buffer: &BytesMut) -> usize {
         let State::Frame = self.state else { return 0 };
         let frame = &self.frame;
@@ -99,13 +99,13 @@ impl CommandDecoder {
         }
     }
 
-    /// Other limits, from the next command on.
+    /// Replaces the limits, starting with the next command.
     pub fn set_limits(&mut self, limits: Limits) {
         let max_command_bytes = limits.max_command_bytes.min(u32::MAX as usize);
         self.limits = Limits { max_command_bytes, ..limits };
     }
 
-    /// Whether no command has begun of which bytes are still to come.
+    /// Whether there is no partially received command.
     pub fn is_between_commands(&self, buffer: &BytesMut) -> bool {
         matches!(self.state, State::Start) && buffer.is_empty()
     }
@@ -159,7 +159,7 @@ impl CommandDecoder {
         }
     }
 
-    /// Reads the header of an array; false when it is not whole yet.
+    /// Reads an array header. Returns false if it is incomplete.
     #[inline]
     fn start_frame(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
         let (count, header_size) = match number::read_line(buffer.get(1..).unwrap_or_default()) {
@@ -216,8 +216,8 @@ enum Progress {
 }
 
 impl Frame {
-    /// Whether an argument above the limit may be the serialized form of a value within it.
-    /// RINGKV.IN and RINGKV.EXEC wrap commands that a router has already checked.
+    /// Whether an oversized argument is allowed because it may be a serialized value that is itself
+    /// within the limit. RINGKV.IN and RINGKV.EXEC wrap commands that a router has already checked.
     #[cold]
     fn takes_payload(&self, buffer: &[u8], bytes: usize, limits: &Limits) -> bool {
         let name = self.spans.first_in(buffer).unwrap_or_default();
@@ -226,7 +226,7 @@ impl Frame {
             && carriers.iter().any(|carrier| crate::is_keyword(name, carrier))
     }
 
-    /// Goes over the arguments that are whole in `buffer`.
+    /// Parses the arguments that are complete in `buffer`.
     #[inline]
     fn advance(&mut self, buffer: &[u8], limits: &Limits) -> Result<Progress, ProtocolError> {
         while self.args_left > 0 {
@@ -261,7 +261,7 @@ impl Frame {
 }
 
 impl Skip {
-    /// Drops what has arrived of the frame; true when that was all of it.
+    /// Discards the received part of the frame. Returns true once the whole frame is gone.
     fn advance(&mut self, buffer: &mut BytesMut) -> Result<bool, ProtocolError> {
         while self.args_left > 0 {
             let Some(bulk_left) = &mut self.bulk_left else {
@@ -285,7 +285,7 @@ impl Skip {
     }
 }
 
-/// The bytes of an argument's header, and of the argument; `None` when more bytes are needed.
+/// Returns the sizes of an argument's header and payload, or `None` if more bytes are needed.
 #[inline]
 fn read_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     let number = match bytes {
@@ -302,7 +302,7 @@ fn read_header(bytes: &[u8]) -> Result<Option<(usize, usize)>, ProtocolError> {
     }
 }
 
-/// Takes a line, without its end, of at most `max_bytes`.
+/// Removes a line of at most `max_bytes` from `buffer`, and returns it without its terminator.
 fn take_line(
     buffer: &mut BytesMut,
     scanned: &mut usize,
@@ -311,7 +311,7 @@ fn take_line(
     let fresh = buffer.get(*scanned..).unwrap_or_default();
     let Some(found) = fresh.iter().position(|byte| *byte == b'\n') else {
         *scanned = buffer.len();
-        // The line's CR may have come without its LF.
+        // Allow one extra byte, because the CR may have arrived without its LF.
         return if *scanned > max_bytes + 1 {
             Err(ProtocolError::InlineTooLarge)
         } else {

@@ -1,10 +1,10 @@
-//! Pure. Writing replies and commands.
+//! Pure. Encodes replies and commands as RESP.
 //!
-//! Where RESP2 lacks a type, the writer that takes a [`Protocol`] falls back as Redis does.
+//! Functions that take a [`Protocol`] use the same fallbacks as Redis for types that RESP2 lacks.
 
 use bytes::{BufMut, BytesMut};
 
-/// The protocol that a connection has chosen with `HELLO`; RESP2 without it.
+/// The protocol version that a connection selected with `HELLO`. Defaults to RESP2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub enum Protocol {
     /// `HELLO 2`.
@@ -12,41 +12,41 @@ pub enum Protocol {
     Resp2,
     /// `HELLO 3`.
     Resp3,
-    /// RESP2 with the maps of RESP3: how servers answer routers that know no other RESP3 type.
+    /// RESP2 plus RESP3 maps. Shards use it to reply to routers that support no other RESP3 type.
     Resp2WithMaps,
-    /// RESP3 with the two nulls of RESP2: how servers answer routers. It loses nothing, so a router
-    /// can convert it to whichever protocol its client speaks.
+    /// RESP3 with the two RESP2 nulls. Shards use it to reply to routers: it loses no information,
+    /// so a router can convert a reply to whichever protocol its client uses.
     Resp3WithResp2Nulls,
 }
 
 impl Protocol {
-    /// Whether it has sets, doubles, big numbers, booleans and verbatim strings.
+    /// Whether the protocol has sets, doubles, big numbers, booleans and verbatim strings.
     const fn has_resp3_types(self) -> bool {
         matches!(self, Self::Resp3 | Self::Resp3WithResp2Nulls)
     }
 }
 
-/// `+OK`.
+/// Writes `+OK`.
 pub fn ok(out: &mut BytesMut) {
     out.extend_from_slice(b"+OK\r\n");
 }
 
-/// A simple string. Line ends in it become spaces.
+/// Writes a simple string, replacing CR and LF with spaces.
 pub fn simple(out: &mut BytesMut, text: &str) {
     line(out, b'+', text.as_bytes());
 }
 
-/// An error: `text` begins with its code, as in `ERR no such key`. Line ends become spaces.
+/// Writes an error, replacing CR and LF with spaces. `text` starts with a code such as `ERR`.
 pub fn error(out: &mut BytesMut, text: &str) {
     line(out, b'-', text.as_bytes());
 }
 
-/// An integer.
+/// Writes an integer.
 pub fn integer(out: &mut BytesMut, value: i64) {
     decimal_line(out, b':', value < 0, value.unsigned_abs());
 }
 
-/// A bulk string.
+/// Writes a bulk string.
 pub fn bulk(out: &mut BytesMut, value: &[u8]) {
     out.reserve(value.len() + 16);
     length(out, b'$', value.len());
@@ -54,22 +54,22 @@ pub fn bulk(out: &mut BytesMut, value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The absent value.
+/// Writes a null value.
 pub fn null(out: &mut BytesMut, protocol: Protocol) {
     out.extend_from_slice(if protocol == Protocol::Resp3 { b"_\r\n" } else { b"$-1\r\n" });
 }
 
-/// The absent array.
+/// Writes a null array.
 pub fn null_array(out: &mut BytesMut, protocol: Protocol) {
     out.extend_from_slice(if protocol == Protocol::Resp3 { b"_\r\n" } else { b"*-1\r\n" });
 }
 
-/// Start of an array of `count` values.
+/// Writes the header of an array of `count` values.
 pub fn array_header(out: &mut BytesMut, count: usize) {
     length(out, b'*', count);
 }
 
-/// Start of a map of `pairs` keys, each followed by its value.
+/// Writes the header of a map of `pairs` key-value pairs, or of a flat array in RESP2.
 pub fn map_header(out: &mut BytesMut, protocol: Protocol, pairs: usize) {
     if protocol == Protocol::Resp2 {
         length(out, b'*', pairs.saturating_mul(2));
@@ -78,17 +78,17 @@ pub fn map_header(out: &mut BytesMut, protocol: Protocol, pairs: usize) {
     }
 }
 
-/// Start of `count` values of a kind that is an array in RESP2.
+/// Writes the header of a RESP3 aggregate such as a set, or of an array in RESP2.
 pub(crate) fn aggregate_header(out: &mut BytesMut, protocol: Protocol, kind: u8, count: usize) {
     length(out, if protocol.has_resp3_types() { kind } else { b'*' }, count);
 }
 
-/// A double (`,`) or a big number (`(`), given as text; a bulk string in RESP2.
+/// Writes a double (`,`) or a big number (`(`) given as text, or a bulk string in RESP2.
 pub(crate) fn number(out: &mut BytesMut, protocol: Protocol, kind: u8, text: &[u8]) {
     if protocol.has_resp3_types() { line(out, kind, text) } else { bulk(out, text) }
 }
 
-/// A boolean; 1 or 0 in RESP2.
+/// Writes a boolean, or 1 or 0 in RESP2.
 pub(crate) fn boolean(out: &mut BytesMut, protocol: Protocol, value: bool) {
     if protocol.has_resp3_types() {
         line(out, b'#', if value { b"t" } else { b"f" });
@@ -97,12 +97,12 @@ pub(crate) fn boolean(out: &mut BytesMut, protocol: Protocol, value: bool) {
     }
 }
 
-/// A text to be read by people; a bulk string in RESP2.
+/// Writes human-readable text as a verbatim string, or as a bulk string in RESP2.
 pub fn verbatim(out: &mut BytesMut, protocol: Protocol, text: &str) {
     verbatim_as(out, protocol, *b"txt", text.as_bytes());
 }
 
-/// A verbatim string of any format; a bulk string in RESP2.
+/// Writes a verbatim string with the given format, or a bulk string in RESP2.
 pub(crate) fn verbatim_as(out: &mut BytesMut, protocol: Protocol, format: [u8; 3], text: &[u8]) {
     if !protocol.has_resp3_types() {
         return bulk(out, text);
@@ -114,7 +114,7 @@ pub(crate) fn verbatim_as(out: &mut BytesMut, protocol: Protocol, format: [u8; 3
     out.extend_from_slice(b"\r\n");
 }
 
-/// A command, its name first, as an array of bulk strings.
+/// Writes a command as an array of bulk strings. The first element is the command name.
 pub fn command<A: AsRef<[u8]>>(out: &mut BytesMut, args: &[A]) {
     array_header(out, args.len());
     for arg in args {
@@ -140,7 +140,7 @@ fn length(out: &mut BytesMut, kind: u8, value: usize) {
     decimal_line(out, kind, false, value as u64);
 }
 
-/// `<kind>[-]<digits>\r\n`, put together from its end.
+/// Writes `<kind>[-]<digits>\r\n`, assembling it from the end.
 fn decimal_line(out: &mut BytesMut, kind: u8, negative: bool, mut magnitude: u64) {
     let mut text = [0_u8; 24];
     let mut start = text.len();

@@ -1,11 +1,11 @@
-//! Pure. What can be wrong with the bytes of a peer.
+//! Pure. Decoding errors: protocol violations, and commands that exceed a limit.
 
 use bytes::BytesMut;
 
 use crate::encode;
 
-/// The bytes are not RESP. Where the next frame begins is unknown, so the connection has to be
-/// closed after the error was answered.
+/// The input is not valid RESP. The start of the next frame is unknown, so the connection must be
+/// closed after the error reply is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum ProtocolError {
     /// The count after `*` is not a number, or out of range.
@@ -17,28 +17,28 @@ pub enum ProtocolError {
     /// An argument of a command is not a bulk string.
     #[error("Protocol error: expected '$', got '{}'", .got.escape_ascii())]
     ExpectedBulk {
-        /// The byte in place of `$`.
+        /// The byte found instead of `$`.
         got: u8,
     },
     /// A bulk string or a line does not end where it should.
     #[error("Protocol error: expected CRLF")]
     ExpectedCrlf,
-    /// The client begins with TLS.
+    /// The client started a TLS handshake.
     #[error("Protocol error: this port does not speak TLS")]
     Tls,
     /// An inline command is longer than [`crate::Limits::max_inline_bytes`].
     #[error("Protocol error: too big inline request")]
     InlineTooLarge,
-    /// A quote of an inline command is not closed, or not followed by a space.
+    /// An inline command has a quote that is not closed, or not followed by a space.
     #[error("Protocol error: unbalanced quotes in request")]
     UnbalancedQuotes,
-    /// A scalar of a reply does not have the form of its type.
+    /// A scalar in a reply is not a valid value of its type.
     #[error("Protocol error: invalid {kind} in reply")]
     InvalidScalar {
-        /// Name of the type.
+        /// The name of the type.
         kind: &'static str,
     },
-    /// A reply is framed wrongly, or over a limit.
+    /// A reply is malformed or exceeds a limit.
     #[error("Protocol error: {0} reply")]
     InvalidReply(&'static str),
 }
@@ -50,30 +50,30 @@ impl ProtocolError {
     }
 }
 
-/// A well-framed command over a limit. Its bytes were skipped and nothing of it was kept; the
-/// connection goes on after the error was answered.
+/// A well-formed command exceeded a limit. The decoder discarded it, and the connection remains
+/// usable after the error reply is sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// More arguments than [`crate::Limits::max_args`].
     #[error("command of {count} arguments is over the limit of {limit}; send several commands")]
     TooManyArguments {
-        /// Arguments of the command.
+        /// The number of arguments in the command.
         count: usize,
-        /// The limit.
+        /// The maximum number of arguments.
         limit: usize,
     },
     /// An argument longer than [`crate::Limits::max_bulk_bytes`].
     #[error("value of {bytes} bytes is over the limit of {limit} bytes")]
     ArgumentTooLarge {
-        /// Bytes of the argument.
+        /// The size of the argument, in bytes.
         bytes: usize,
-        /// The limit.
+        /// The maximum size, in bytes.
         limit: usize,
     },
     /// A frame longer than [`crate::Limits::max_command_bytes`].
     #[error("command is over the limit of {limit} bytes; send several commands")]
     CommandTooLarge {
-        /// The limit.
+        /// The maximum size, in bytes.
         limit: usize,
     },
 }

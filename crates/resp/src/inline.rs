@@ -1,8 +1,8 @@
-//! Pure. Splitting an inline command into arguments, by the quoting rules of Redis.
+//! Pure. Splits an inline command into arguments, following Redis' quoting rules.
 
 use crate::error::ProtocolError;
 
-/// The arguments of `line`, which comes without its line end.
+/// Splits `line`, which must not include its terminator, into arguments.
 pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, ProtocolError> {
     let mut args = Vec::new();
     let mut rest = skip_spaces(line);
@@ -23,8 +23,8 @@ fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | 0x0b | 0x0c | b'\r')
 }
 
-/// Appends one argument to `arg` and gives what follows it. A quote may open in the middle of an
-/// argument, but an argument ends where it closes.
+/// Appends one argument to `arg` and returns the remaining input. A quote may open in the middle of
+/// an argument, but the closing quote ends the argument.
 fn take_arg<'a>(mut rest: &'a [u8], arg: &mut Vec<u8>) -> Result<&'a [u8], ProtocolError> {
     loop {
         rest = match rest {
@@ -38,8 +38,8 @@ fn take_arg<'a>(mut rest: &'a [u8], arg: &mut Vec<u8>) -> Result<&'a [u8], Proto
     }
 }
 
-/// Appends what stands before the closing quote. Between double quotes `\` begins an escape,
-/// between single ones it only stands before another quote.
+/// Appends everything up to the closing quote. Within double quotes, `\` starts an escape sequence.
+/// Within single quotes, it only escapes a single quote.
 fn take_quoted<'a>(
     quote: u8,
     mut rest: &'a [u8],

@@ -1,12 +1,12 @@
-//! Pure. RESP2 and RESP3, as ringkv speaks them, and the table of commands.
+//! Pure. The Redis protocol (RESP2 and RESP3) and the table of supported commands.
 //!
-//! Two resumable decoders take bytes as they arrive and give back whole frames as slices of the
-//! read buffer: [`CommandDecoder`] on the side of a server, [`ReplyDecoder`] on the side of a
-//! client. Neither looks twice at a byte that it has understood, copies a payload, or reserves
-//! memory by what a peer announces: memory grows by received bytes alone, up to [`Limits`].
+//! Two incremental decoders accept bytes as they arrive and return complete frames as slices of the
+//! read buffer: [`CommandDecoder`] for servers and [`ReplyDecoder`] for clients. They do not rescan
+//! parsed input, copy payloads, or allocate based on a length that the peer declares. Memory grows
+//! only with the bytes received, up to [`Limits`].
 //!
-//! The `Display` of [`ProtocolError`] and [`Refusal`] is the bare text; their `encode` method
-//! writes the error reply with its code.
+//! [`ProtocolError`] and [`Refusal`] display as the bare message. Their `encode` methods write the
+//! full error reply, including its code.
 
 #![warn(clippy::indexing_slicing)]
 

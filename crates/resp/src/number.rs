@@ -1,22 +1,21 @@
-//! Pure. Whole numbers, as frame headers and commands have them: in one canonical form, as in
-//! Redis.
+//! Pure. Parses integers in frame headers and arguments, accepting only Redis' canonical form.
 
 /// 9 decimal digits cannot overflow a u32, and are enough for nearly every length.
 const SHORT_DIGITS: usize = 9;
-/// No number has more characters: `i64::MIN` has so many.
+/// The length of the longest 64-bit integer, `i64::MIN`.
 const MAX_NUMBER_BYTES: usize = 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NumberLine {
     /// More bytes are needed.
     Partial,
-    /// No number in canonical form, or no CRLF after it.
+    /// The number is not in canonical form, or is not followed by CRLF.
     Invalid,
-    /// A number whose line, CRLF included, takes `size` bytes.
+    /// A number whose line takes `size` bytes, including the CRLF.
     Number { value: i64, size: usize },
 }
 
-/// A 64-bit integer in its one canonical form: no sign but `-`, no leading zero, no space.
+/// Parses a 64-bit integer in canonical form: no plus sign, leading zeros or whitespace.
 pub fn parse_integer(text: &[u8]) -> Option<i64> {
     match text {
         [b'+', ..] | [b'0', _, ..] | [b'-', b'0', ..] => None,
@@ -43,7 +42,7 @@ pub(crate) fn read_line(bytes: &[u8]) -> NumberLine {
     read_long_line(bytes)
 }
 
-/// Whatever is not short, positive and whole.
+/// The slow path, for numbers that are long, negative, incomplete or invalid.
 #[cold]
 fn read_long_line(bytes: &[u8]) -> NumberLine {
     let is_part = |byte: &u8| byte.is_ascii_digit() || *byte == b'-';

@@ -1,6 +1,5 @@
-//! Pure. How Redis clients are answered by whom they are connected to, be it a node or a router:
-//! replies before they are bytes, what a connection says of itself, INFO, CONFIG and COMMAND, and
-//! the patterns and numbers in commands.
+//! Pure. Redis behavior that shards and routers share: replies, per-connection state, transactions,
+//! server commands such as INFO, CONFIG and COMMAND, and the parsing of patterns and cursors.
 
 mod arguments;
 mod connection;
@@ -36,37 +35,37 @@ pub use slow_log::{MAX_SLOW_COMMANDS, SLOW, SlowCommand, SlowLog};
 pub use transaction::{Transaction, Watched, may_be_queued};
 pub use unlisted::Unlisted;
 
-/// A reply, or the text of an error reply, its code first.
+/// A reply, or the text of an error reply starting with its code.
 pub type Outcome = Result<Reply, Cow<'static, str>>;
 
-/// The error for a word that should be a number.
+/// The error for an argument that is not a valid integer.
 pub const NOT_AN_INTEGER: &str = "ERR value is not an integer or out of range";
-/// The error for words that make no sense together.
+/// The error for an invalid combination of arguments.
 pub const SYNTAX_ERROR: &str = "ERR syntax error";
 
-/// The error for a command on keys that may live on different servers. Clients know its beginning.
+/// The error for a command whose keys may be on different shards. Clients match on its prefix.
 #[must_use]
 pub fn crossslot(hash_tags: bool) -> String {
     let remedy = how_to_join_keys(hash_tags);
     format!(
         "CROSSSLOT Keys in request don't hash to the same slot, so they may live on different \
-         servers; {remedy}"
+         shards; {remedy}"
     )
 }
 
-/// What makes keys live together, in a cluster with or without hash tags.
+/// Advice on how to place keys on the same shard, depending on whether hash tags are enabled.
 #[must_use]
 pub const fn how_to_join_keys(hash_tags: bool) -> &'static str {
     if hash_tags {
         "give the keys one hash tag, as in {user7}:name and {user7}:mail"
     } else {
-        "turn on hash tags with `ringkv hash-tags`, or with hashTags in the KvCluster, wait until \
-         all keys have moved, and give these one, as in {user7}:name and {user7}:mail"
+        "turn on hash tags with `ringkv hash-tags`, or with hashTags in the KvCluster, wait for \
+         the migration, then give the keys one hash tag, as in {user7}:name and {user7}:mail"
     }
 }
 
-/// The last words to a client that comes when there are as many as may be. Clients know this text.
+/// The reply sent before closing a connection that exceeds the client limit. Clients match on it.
 pub const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// The Redis whose commands and replies these are; clients choose features by it.
+/// The Redis version that ringkv reports and emulates. Clients use it to select features.
 pub const REDIS_VERSION: &str = "7.0.15";

@@ -1,4 +1,4 @@
-//! Pure. The client side's decoder: whole replies out of a byte stream.
+//! Pure. The client-side decoder, which extracts complete replies from a byte stream.
 
 use bytes::{Bytes, BytesMut};
 
@@ -6,43 +6,43 @@ use crate::error::ProtocolError;
 use crate::limits::Limits;
 use crate::number::{self, NumberLine};
 
-const TOO_LONG: ProtocolError = ProtocolError::InvalidReply("too long a");
+const TOO_LONG: ProtocolError = ProtocolError::InvalidReply("oversized");
 pub(crate) const TOO_DEEP: ProtocolError = ProtocolError::InvalidReply("too deeply nested");
 const INVALID_LENGTH: ProtocolError = ProtocolError::InvalidReply("invalid length in");
 
-/// Finds replies in the bytes of one connection. It checks how they are framed and nested; what a
-/// scalar says is for [`crate::Value::parse`].
+/// Incrementally decodes the replies on one connection. It checks framing and nesting only;
+/// [`crate::Value::parse`] validates the scalars.
 ///
-/// The caller appends to the buffer as bytes arrive and takes nothing out of it; the decoder
-/// remembers how far it got.
+/// The caller appends to the buffer as bytes arrive and must not remove anything from it, because
+/// the decoder remembers its position.
 #[derive(Debug)]
 pub struct ReplyDecoder {
     limits: Limits,
-    /// Bytes of the reply that are understood.
+    /// Bytes of the current reply that have been parsed.
     position: usize,
-    /// Bytes after `position` that hold no line end.
+    /// Bytes after `position` that are known to contain no line terminator.
     scanned: usize,
-    /// How many values are still missing of each aggregate around `position`, the outermost first.
+    /// The number of values still expected by each enclosing aggregate, outermost first.
     open: Vec<u64>,
     failed: Option<ProtocolError>,
 }
 
-/// One value's own bytes: all of a scalar, the header of an aggregate.
+/// A complete scalar, or the header of an aggregate.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Element {
     pub(crate) size: usize,
-    /// How many values follow in an aggregate.
+    /// The number of values that follow, if this is an aggregate.
     pub(crate) values: Option<u64>,
 }
 
 impl ReplyDecoder {
-    /// A decoder at the start of a connection.
+    /// Creates a decoder for a new connection.
     pub fn new(limits: Limits) -> Self {
         Self { limits, position: 0, scanned: 0, open: Vec::new(), failed: None }
     }
 
-    /// Takes the next reply out of `buffer`; `None` when more bytes are needed. After an error
-    /// every further call gives the same error.
+    /// Removes the next reply from `buffer`. Returns `None` if more bytes are needed. After an
+    /// error, every further call returns the same error.
     pub fn decode(&mut self, buffer: &mut BytesMut) -> Result<Option<Bytes>, ProtocolError> {
         if let Some(error) = self.failed {
             return Err(error);
@@ -61,7 +61,7 @@ impl ReplyDecoder {
         }
     }
 
-    /// True when the reply is whole.
+    /// Parses as much as possible. Returns true if the reply is complete.
     fn advance(&mut self, buffer: &[u8]) -> Result<bool, ProtocolError> {
         let limit = self.limits.max_reply_bytes;
         loop {
@@ -86,7 +86,7 @@ impl ReplyDecoder {
         }
     }
 
-    /// Closes what ends with the value just read; true when that is the whole reply.
+    /// Closes the aggregates that end with the last value. Returns true if the reply is complete.
     fn end_value(&mut self) -> bool {
         while let Some(missing) = self.open.last_mut() {
             *missing -= 1;
@@ -99,8 +99,8 @@ impl ReplyDecoder {
     }
 }
 
-/// Reads one element at the start of `bytes`, of which `scanned` are known to hold no line end.
-/// `None` when more bytes are needed.
+/// Reads the element at the start of `bytes`, or returns `None` if more bytes are needed. The first
+/// `scanned` bytes are known to contain no line terminator.
 #[inline]
 pub(crate) fn read_element(
     bytes: &[u8],
@@ -136,7 +136,7 @@ pub(crate) fn read_element(
     }
 }
 
-/// Length of the line at the start of `bytes`, its CRLF included.
+/// Returns the length of the line at the start of `bytes`, including its CRLF.
 fn read_line(bytes: &[u8], scanned: &mut usize) -> Result<Option<usize>, ProtocolError> {
     let fresh = bytes.get(*scanned..).unwrap_or_default();
     let Some(found) = fresh.iter().position(|byte| matches!(byte, b'\r' | b'\n')) else {
@@ -151,7 +151,7 @@ fn read_line(bytes: &[u8], scanned: &mut usize) -> Result<Option<usize>, Protoco
     }
 }
 
-/// A length or count, `None` for the -1 of a null, and the size of its header.
+/// Returns a length or count (`None` for the -1 of a null) and the size of its header.
 fn read_length(rest: &[u8], nullable: bool) -> Result<Option<(Option<u64>, usize)>, ProtocolError> {
     if nullable && rest.starts_with(b"-1\r\n") {
         return Ok(Some((None, 5)));

@@ -1,4 +1,4 @@
-//! Tests of the whole crate.
+//! Tests for the decoders and encoders.
 
 mod command;
 mod number;

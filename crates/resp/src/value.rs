@@ -1,4 +1,4 @@
-//! Pure. A reply as a tree, for who reads it.
+//! Pure. Parses a reply frame into a tree, for callers that need to inspect its contents.
 
 use bytes::{Bytes, BytesMut};
 
@@ -9,48 +9,46 @@ use crate::reply::{Element, TOO_DEEP, read_element};
 
 const NOT_ONE: ProtocolError = ProtocolError::InvalidReply("not exactly one");
 
-/// A reply that was received. Its byte strings are slices of the frame it was parsed from.
+/// A parsed reply. Its byte strings are slices of the frame it was parsed from.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Value {
-    /// `+`
+    /// A simple string (`+`).
     Simple(Bytes),
-    /// `-`, with its code.
+    /// An error (`-`), including its code.
     Error(Bytes),
-    /// `:`
+    /// An integer (`:`).
     Integer(i64),
-    /// `$`; `None` is the null of RESP2.
+    /// A bulk string (`$`). `None` is the RESP2 null.
     Bulk(Option<Bytes>),
-    /// `*`; `None` is the null array of RESP2.
+    /// An array (`*`). `None` is the RESP2 null array.
     Array(Option<Vec<Value>>),
-    /// `_`
+    /// The RESP3 null (`_`).
     Null,
-    /// `%`, in the order received.
+    /// A map (`%`), in the order received.
     Map(Vec<(Value, Value)>),
-    /// `>`
+    /// A push message (`>`).
     Push(Vec<Value>),
-    /// `~`, in the order received.
+    /// A set (`~`), in the order received.
     Set(Vec<Value>),
-    /// `=`: the three bytes that name the format, and the text.
+    /// A verbatim string (`=`): its three-byte format and its text.
     Verbatim([u8; 3], Bytes),
-    /// `,`, as text.
+    /// A double (`,`), as text.
     Double(Bytes),
-    /// `(`, as text.
+    /// A big number (`(`), as text.
     BigNumber(Bytes),
-    /// `#`
+    /// A boolean (`#`).
     Boolean(bool),
 }
 
 impl Value {
-    /// Parses exactly one reply, nested at most as deep as [`Limits::max_reply_depth`] is by
-    /// default.
+    /// Parses exactly one reply. Nesting is limited to the default [`Limits::max_reply_depth`].
     pub fn parse(frame: &Bytes) -> Result<Self, ProtocolError> {
         let mut rest = frame.clone();
         let value = parse_value(&mut rest, Limits::default().max_reply_depth)?;
         if rest.is_empty() { Ok(value) } else { Err(NOT_ONE) }
     }
 
-    /// Whether a reply is well framed and consists of RESP2 types alone. Unlike [`Value::parse`],
-    /// this allocates nothing.
+    /// Whether a reply is well framed and contains only RESP2 types. Does not allocate.
     pub fn is_resp2(mut frame: &[u8]) -> bool {
         while let [b'+' | b'-' | b':' | b'$' | b'*', ..] = frame
             && let Ok(Some(element)) = read_element(frame, &mut 0)
@@ -60,7 +58,7 @@ impl Value {
         frame.is_empty()
     }
 
-    /// Writes the value; what RESP2 lacks falls back as in [`encode`].
+    /// Encodes the value for `protocol`, with the RESP2 fallbacks described in [`encode`].
     pub fn encode(&self, out: &mut BytesMut, protocol: Protocol) {
         match self {
             Self::Simple(text) => encode::line(out, b'+', text),
@@ -100,7 +98,7 @@ impl Value {
         matches!(self, Self::Null | Self::Bulk(None) | Self::Array(None))
     }
 
-    /// The bytes of a string: simple, bulk or verbatim.
+    /// The bytes of a simple, bulk or verbatim string.
     pub fn as_bytes(&self) -> Option<&Bytes> {
         match self {
             Self::Simple(text) | Self::Bulk(Some(text)) | Self::Verbatim(_, text) => Some(text),
@@ -130,7 +128,7 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
     let Some(count) = values else { return parse_scalar(kind, &element) };
     let depth_left = depth_left.checked_sub(1).ok_or(TOO_DEEP)?;
     let mut next = |_| parse_value(rest, depth_left);
-    // The vectors grow by what is there, not by what the header says.
+    // Grow the vectors as values are parsed, because the count in the header is untrusted.
     if kind == b'%' {
         let pairs = (0..count / 2).map(|n| Ok((next(n)?, next(n)?)));
         return pairs.collect::<Result<_, _>>().map(Value::Map);
@@ -143,7 +141,7 @@ fn parse_value(rest: &mut Bytes, depth_left: usize) -> Result<Value, ProtocolErr
     })
 }
 
-/// `element` is one whole scalar.
+/// Parses `element`, which must be exactly one complete scalar.
 fn parse_scalar(kind: u8, element: &Bytes) -> Result<Value, ProtocolError> {
     let invalid = |kind| ProtocolError::InvalidScalar { kind };
     let line = || element.slice(1..element.len() - 2);
@@ -175,7 +173,7 @@ fn parse_scalar(kind: u8, element: &Bytes) -> Result<Value, ProtocolError> {
     }
 }
 
-/// The payload of a length-prefixed element; `None` for the null.
+/// Returns the payload of a length-prefixed element, or `None` for a null.
 fn bulk_payload(element: &Bytes) -> Option<Bytes> {
     if element.get(1) == Some(&b'-') {
         return None;

@@ -1,22 +1,22 @@
-//! Pure. The difference of two ownerships: what has to move, from whom to whom.
+//! Pure. Compares two assignments of ranges to shards and lists the ranges that change owner.
 
 use std::collections::BTreeMap;
 
 use crate::{RangeMap, RangeSet, RingRange};
 
-/// Ranges that go from one server to another.
+/// Ranges that move from one shard to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Who owns them now.
+    /// The shard that owns the ranges now.
     pub source: String,
-    /// Who shall own them.
+    /// The shard that should own them.
     pub target: String,
-    /// What moves; never empty.
+    /// The ranges to move. Never empty.
     pub ranges: RangeSet,
 }
 
-/// One move for each pair of servers, in the order of their names. Points that only one of the
-/// two ownerships knows are no move.
+/// Returns one move for each (source, target) pair, sorted by shard name. Points that have an owner
+/// in only one of the two maps are ignored.
 #[must_use]
 pub fn diff(from: &RangeMap<String>, to: &RangeMap<String>) -> Vec<Move> {
     let mut moves: BTreeMap<(&str, &str), Vec<RingRange>> = BTreeMap::new();

@@ -1,22 +1,23 @@
-//! Pure. Numbers of 128 bits whose form in text and JSON is 32 hexadecimal digits.
+//! Pure. Formats and parses 128-bit numbers as 32 hexadecimal digits, in text and JSON.
 
-/// A text that is no such number, by what it was to be.
+/// The text is not 32 hexadecimal digits. The field names the expected value, such as "a point".
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0} is 32 hexadecimal digits")]
+#[error("{0} must be 32 hexadecimal digits")]
 pub struct InvalidDigits(pub &'static str);
 
 impl InvalidDigits {
-    /// The number that a text is, or this.
+    /// Parses `text` as a 128-bit number.
     ///
     /// # Errors
-    /// It is not 32 hexadecimal digits.
+    /// Returns `self` unless `text` is exactly 32 hexadecimal digits.
     pub fn check(self, text: &str) -> Result<u128, Self> {
         let is_number = text.len() == 32 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
         u128::from_str_radix(text, 16).ok().filter(|_| is_number).ok_or(self)
     }
 }
 
-/// Text and JSON of tuple structs over such a number. The words say what they are, for errors.
+/// Implements `Display`, `Debug`, `FromStr` and the serde traits for `u128` newtypes, using 32
+/// hexadecimal digits. The first argument names the value in error messages.
 #[macro_export]
 macro_rules! hexadecimal {
     ($what:literal, $($name:ident),+) => {$(

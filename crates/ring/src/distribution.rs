@@ -1,33 +1,33 @@
-//! Pure. How evenly a ring shares itself and a number of keys among its members.
+//! Pure. Measures how evenly the hash ring, and a sample of keys, is divided among the shards.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Point, Ring};
 
-/// What `ringkv ring` shows.
+/// Each shard's share of the ring and of the keys, as printed by `ringkv ring`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Distribution {
-    /// The members in the order in which they joined.
+    /// The shards, in the order in which they joined.
     pub servers: Vec<ServerShare>,
-    /// The largest arc share over the mean share.
+    /// The largest share of the ring divided by the mean share.
     pub max_over_mean: f64,
-    /// The largest number of keys over the mean number; 0 without keys.
+    /// The largest key count divided by the mean key count, or 0 if there are no keys.
     pub keys_max_over_mean: f64,
 }
 
-/// One member's part.
+/// One shard's entry in a [`Distribution`].
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ServerShare {
-    /// Its name.
+    /// The shard's name.
     pub name: String,
-    /// Its part of the points, in `0.0 ..= 1.0`.
+    /// The fraction of the ring that the shard owns, in `0.0 ..= 1.0`.
     pub arc_share: f64,
-    /// How many of the keys it has.
+    /// The number of keys that the shard owns.
     pub keys: u64,
 }
 
 impl Distribution {
-    /// The parts of a ring, and of the keys `key-0`, `key-1`, and so on.
+    /// Computes the distribution of `ring` for `keys` sample keys named `key-0`, `key-1` and so on.
     #[must_use]
     pub fn of(ring: &Ring, keys: u64) -> Self {
         let members = ring.members().iter().cloned().zip(ring.shares());
@@ -39,7 +39,7 @@ impl Distribution {
         Self::new(servers)
     }
 
-    /// Of these parts.
+    /// Computes the imbalance ratios from the given shares.
     #[must_use]
     pub fn new(servers: Vec<ServerShare>) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! Pure. The ring document: who is in the ring, numbered by epoch. A ring is a function of it.
+//! Pure. The ring document: the list of shards, versioned by epoch, that determines the hash ring.
 
 mod member;
 
@@ -10,58 +10,58 @@ use crate::placement::{CANDIDATES, Landscape, token};
 use crate::{HashTags, Point, TagMigration};
 pub use member::{DeadServer, Member};
 
-/// The version of the JSON form for new rings.
+/// The JSON format version used for new rings.
 pub const DOCUMENT_FORMAT: u32 = 2;
-/// The newest version: that of rings whose keys are being moved to the slots of their hash tags.
+/// The newest format version, used only while keys migrate to the slots of their hash tags.
 pub const NEWEST_FORMAT: u32 = 3;
-/// The first version: that of rings without hash tags.
+/// The oldest format version, used by rings without hash tags.
 pub const FIRST_FORMAT: u32 = 1;
-/// The most members that a document may have.
+/// Maximum number of members in a document.
 pub const MAX_MEMBERS: usize = 256;
-/// The most tokens that a member may have.
+/// Maximum number of tokens per member.
 pub const MAX_VIRTUAL_NODES: u16 = 1_000;
-/// The most bytes that a member's name may have.
+/// Maximum length of a member's name, in bytes.
 pub const MAX_NAME_BYTES: usize = 253;
-/// The highest epoch and term: far above what is ever reached, and far below where counting ends.
+/// Maximum epoch and term. Unreachable in practice, and far enough below `u64::MAX` to increment.
 pub const MAX_EPOCH: u64 = 1 << 62;
-/// The most dead incarnations that a document may list.
+/// Maximum number of dead incarnations in a document.
 pub const MAX_DEAD: usize = 100_000;
 
-/// The wish: which servers share the ring. The nodes hold the truth of who owns what.
+/// The desired state of the ring. The shards themselves are authoritative for current ownership.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct RingDocument {
-    /// The version of the JSON form: 1 without hash tags, 2 with them, 3 on the way there.
+    /// The JSON format version: 1 without hash tags, 2 with them, 3 during the migration to them.
     pub format: u32,
-    /// The cluster, 32 hexadecimal digits.
+    /// The cluster ID, as 32 hexadecimal digits.
     pub cluster: String,
-    /// Grows with each committed change of the document.
+    /// Increases with each committed change to the document.
     pub epoch: u64,
-    /// The term of the coordinator that wrote it.
+    /// The term of the coordinator that wrote the document.
     pub term: u64,
-    /// Whether the first owners are known.
+    /// Whether the initial owners have been recorded.
     pub phase: Phase,
     /// How tokens are chosen.
     pub placement: Placement,
-    /// Tokens of each member.
+    /// Number of tokens per member.
     pub virtual_nodes: u16,
-    /// The members in the order in which they joined; the last is the newest.
+    /// The members, in the order in which they joined.
     pub members: Vec<Member>,
-    /// Former members that are not known to have retired: they may still own something.
+    /// Removed members that are not yet known to have retired, and so may still own ranges.
     #[serde(default)]
     pub leaving: Vec<Member>,
-    /// Incarnations that will never serve again; kept for ever.
+    /// Incarnations that must never serve again. Entries are never removed.
     #[serde(default)]
     pub dead: Vec<DeadServer>,
-    /// How far the ring is on the way to hash tags, in format 3 alone.
+    /// Progress of the migration to hash tags. Present only in format 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tag_migration: Option<TagMigration>,
 }
 
-/// How far the ring is from its beginning.
+/// Whether the ring has finished bootstrapping.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// Members and incarnations are frozen; grants are being recorded; nobody serves.
+    /// The initial grants are being recorded. Members and incarnations are frozen; no shard serves.
     Bootstrapping,
     /// Every member has recorded its first grant.
     Bootstrapped,
@@ -78,7 +78,7 @@ pub enum Placement {
     Balanced,
 }
 
-/// A document that describes no ring, or a change that it does not allow.
+/// An invalid ring document, or a change that the document does not allow.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[allow(missing_docs)]
 pub enum DocumentError {
@@ -89,47 +89,49 @@ pub enum DocumentError {
          {NEWEST_FORMAT}: start the version that wrote it"
     )]
     UnknownFormat(u32),
-    #[error("the {what} of a ring document is 32 lower-case hexadecimal digits, not `{value}`")]
+    #[error(
+        "the {what} of a ring document must be 32 lower-case hexadecimal digits, not `{value}`"
+    )]
     NotAnIdentity { what: &'static str, value: String },
     #[error(
-        "the {what} of a ring document is at most {MAX_EPOCH}, its epoch at least 1, not {value}"
+        "the {what} {value} is out of range: the maximum is {MAX_EPOCH}, and epochs start at 1"
     )]
     Number { what: &'static str, value: u64 },
-    #[error("a member has 1 to {MAX_VIRTUAL_NODES} virtual nodes, not {0}")]
+    #[error("a shard must have 1 to {MAX_VIRTUAL_NODES} virtual nodes, not {0}")]
     VirtualNodes(u16),
-    #[error("a ring has 1 to {MAX_MEMBERS} servers, not {0}")]
+    #[error("a ring must have 1 to {MAX_MEMBERS} shards, not {0}")]
     MemberCount(usize),
-    #[error("at most {MAX_MEMBERS} servers leave at a time, not {0}")]
+    #[error("at most {MAX_MEMBERS} shards can leave at a time, not {0}")]
     LeaverCount(usize),
-    #[error("a ring document lists at most {MAX_DEAD} dead servers, not {0}")]
+    #[error("a ring document can list at most {MAX_DEAD} dead shards, not {0}")]
     DeadCount(usize),
     #[error(
-        "a server's name is 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`, \
-         beginning with a letter or digit: `{0}` is not"
+        "invalid shard name `{0}`: use 1 to {MAX_NAME_BYTES} letters, digits, `-`, `_` and `.`, \
+         starting with a letter or digit"
     )]
     InvalidName(String),
-    #[error("the server {0} is in the ring already")]
+    #[error("shard {0} is already in the ring")]
     AlreadyMember(String),
-    #[error("no server {0} is in the ring")]
+    #[error("shard {0} is not in the ring")]
     NotAMember(String),
-    #[error("{name} has {found} salts where {expected} belong, each below {CANDIDATES}")]
+    #[error("{name} must have {expected} salts, each below {CANDIDATES}; it has {found}")]
     Salts { name: String, expected: usize, found: usize },
     #[error(
         "the volume {incarnation} of {name} has been declared lost and cannot serve again: \
-         start the server with an empty volume"
+         start the shard with an empty volume"
     )]
     Dead { name: String, incarnation: String },
-    #[error("the last server cannot leave the ring")]
+    #[error("the last shard cannot leave the ring")]
     LastMember,
-    #[error("the first ring is still being set up: its servers cannot change until that is done")]
+    #[error("shards cannot be added or removed until the ring has finished bootstrapping")]
     Bootstrapping,
     #[error("a ring document of format {format} cannot have the tag migration {found:?}")]
     TagMigration { format: u32, found: Option<TagMigration> },
 }
 
 impl RingDocument {
-    /// The first document of a cluster, at epoch 1 and in phase [`Phase::Bootstrapping`]: names
-    /// and incarnations in the order in which they join.
+    /// Creates a cluster's first document, at epoch 1 and in phase [`Phase::Bootstrapping`].
+    /// `members` yields (name, incarnation) pairs in join order.
     pub fn bootstrap<'a>(
         cluster: &str,
         placement: Placement,
@@ -139,7 +141,7 @@ impl RingDocument {
         Self::bootstrap_in(DOCUMENT_FORMAT, cluster, placement, virtual_nodes, members)
     }
 
-    /// The same in an older format, for servers that read no newer one.
+    /// Like [`Self::bootstrap`], but in the given format, for shards that cannot read a newer one.
     pub fn bootstrap_in<'a>(
         format: u32,
         cluster: &str,
@@ -166,20 +168,19 @@ impl RingDocument {
         Ok(document)
     }
 
-    /// The next document: every member has recorded its first grant.
+    /// Returns the next document, which records that every member has its first grant.
     #[must_use]
     pub fn bootstrapped(&self) -> Self {
         Self { phase: Phase::Bootstrapped, epoch: self.epoch + 1, ..self.clone() }
     }
 
-    /// The next document, with one more server, the newest; see [`Self::with_members_added`].
+    /// Returns the next document with one shard added. See [`Self::with_members_added`].
     pub fn with_member_added(&self, name: &str, incarnation: &str) -> Result<Self, DocumentError> {
         self.with_members_added([(name, incarnation)])
     }
 
-    /// The next document, with more servers (name and incarnation), the newest last. A server that
-    /// is still leaving comes back with the tokens that it had, unless that would make the ring
-    /// uneven.
+    /// Returns the next document with the given (name, incarnation) pairs appended. A shard that is
+    /// still leaving gets its previous tokens back, unless that would unbalance the ring.
     pub fn with_members_added<'a>(
         &self,
         joiners: impl IntoIterator<Item = (&'a str, &'a str)>,
@@ -187,7 +188,7 @@ impl RingDocument {
         self.changed(|next| next.add_members(joiners))
     }
 
-    /// The next document, without this server, which is leaving from then on.
+    /// Returns the next document with the named shard moved from `members` to `leaving`.
     pub fn with_member_removed(&self, name: &str) -> Result<Self, DocumentError> {
         self.changed(|next| {
             let left = next.members.extract_if(.., |member| member.name == name).next();
@@ -196,7 +197,7 @@ impl RingDocument {
         })
     }
 
-    /// The next document: this former member has retired.
+    /// Returns the next document with a retired shard removed from `leaving`.
     pub fn with_leaver_retired(
         &self,
         name: &str,
@@ -208,8 +209,8 @@ impl RingDocument {
         })
     }
 
-    /// The next document, in which this volume is lost. A member of that name goes on with the
-    /// volume `replacement`, or leaves the ring without one.
+    /// Returns the next document with this incarnation declared dead. If it is a member, the shard
+    /// continues as the incarnation `replacement`, or is removed from the ring if that is `None`.
     pub fn with_dead(
         &self,
         name: &str,
@@ -231,7 +232,7 @@ impl RingDocument {
         })
     }
 
-    /// The next document: all that the dead owned has been granted anew.
+    /// Returns the next document, which records that all ranges of dead shards have new owners.
     pub fn with_dead_settled(&self) -> Result<Self, DocumentError> {
         self.changed(|next| {
             next.dead.iter_mut().for_each(|dead| dead.settled = true);
@@ -239,7 +240,8 @@ impl RingDocument {
         })
     }
 
-    /// The next document, with which the ring begins to get hash tags; the same where it has them.
+    /// Returns the next document, which starts the migration to hash tags. Returns the document
+    /// unchanged if the migration has already started or the ring has hash tags.
     pub fn with_hash_tags(&self) -> Result<Self, DocumentError> {
         if self.format != FIRST_FORMAT {
             return Ok(self.clone());
@@ -250,8 +252,8 @@ impl RingDocument {
         })
     }
 
-    /// The next document on the way to hash tags: the keys that were on their way have arrived.
-    /// Others begin only where they may.
+    /// Returns the next document in the migration to hash tags, marking the part in flight as done.
+    /// The next part starts only if `may_begin` is true.
     pub fn with_tags_migrated(&self, may_begin: bool) -> Result<Self, DocumentError> {
         self.changed(|next| {
             next.tag_migration = next.tag_migration.and_then(|done| done.next(may_begin));
@@ -262,30 +264,30 @@ impl RingDocument {
         })
     }
 
-    /// The member of that name.
+    /// Looks up a member by name.
     #[must_use]
     pub fn member(&self, name: &str) -> Option<&Member> {
         self.members.iter().find(|member| member.name == name)
     }
 
-    /// Whoever may own something: the members, and former ones that are not known to have retired.
+    /// Iterates over all shards that may own ranges: the members and those still leaving.
     pub fn listed(&self) -> impl Iterator<Item = &Member> {
         self.members.iter().chain(&self.leaving)
     }
 
-    /// Whether a server of that name may own something.
+    /// Whether the named shard is a member or is still leaving.
     #[must_use]
     pub fn lists(&self, name: &str) -> bool {
         self.listed().any(|member| member.name == name)
     }
 
-    /// Whether this volume has been declared lost.
+    /// Whether this incarnation has been declared lost.
     #[must_use]
     pub fn is_dead(&self, name: &str, incarnation: &str) -> bool {
         self.dead.iter().any(|dead| dead.name == name && dead.incarnation == incarnation)
     }
 
-    /// The tokens of a member, in the order of their numbers.
+    /// Iterates over a member's tokens in index order.
     pub fn tokens<'a>(&self, member: &'a Member) -> impl Iterator<Item = Point> + use<'a> {
         let (tokens, virtual_nodes) = (self.tokens_of(&member.name), self.virtual_nodes);
         (0..virtual_nodes).map(move |index| {
@@ -293,7 +295,8 @@ impl RingDocument {
         })
     }
 
-    /// The token of each number and salt. Where hash tags count, or will, a slot is never split.
+    /// Returns a function from (index, salt) to token. If the ring has hash tags or is migrating to
+    /// them, tokens are aligned to slot boundaries so that no slot is split between shards.
     fn tokens_of<'a>(&self, name: &'a str) -> impl Fn(u16, u8) -> Point + use<'a> {
         let (placement, splits_slots) = (self.placement, self.format == FIRST_FORMAT);
         move |index, salt| {
@@ -302,7 +305,7 @@ impl RingDocument {
         }
     }
 
-    /// Which keys lie by their hash tags.
+    /// Returns which keys are placed by their hash tag.
     #[must_use]
     pub fn hash_tags(&self) -> HashTags {
         match self.tag_migration {
@@ -312,7 +315,7 @@ impl RingDocument {
         }
     }
 
-    /// Whether the document describes a ring, within all bounds.
+    /// Checks that the document describes a valid ring and is within all limits.
     pub fn validate(&self) -> Result<(), DocumentError> {
         check_format(self.format)?;
         let (format, found) = (self.format, self.tag_migration);
@@ -359,7 +362,8 @@ impl RingDocument {
         Ok(())
     }
 
-    /// Reads the JSON form: the format first, so that a later one is named as such.
+    /// Parses and validates a JSON document. The format version is checked first, so that a newer
+    /// format is reported as such instead of as a parse error.
     pub fn from_json(json: &[u8]) -> Result<Self, DocumentError> {
         #[derive(Deserialize)]
         struct Head {
@@ -373,7 +377,7 @@ impl RingDocument {
         Ok(document)
     }
 
-    /// The JSON form, indented for people.
+    /// Serializes the document as indented JSON.
     #[must_use]
     pub fn to_json(&self) -> String {
         let mut json = serde_json::to_string_pretty(self).unwrap_or_default();
@@ -381,7 +385,7 @@ impl RingDocument {
         json
     }
 
-    /// The next document, with this change.
+    /// Applies `change` to a clone with the next epoch, and validates the result.
     fn changed(
         &self,
         change: impl FnOnce(&mut Self) -> Result<(), DocumentError>,
@@ -460,7 +464,7 @@ impl RingDocument {
     }
 }
 
-/// Whether a server may have that name.
+/// Whether `name` is a valid shard name.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
     (1..=MAX_NAME_BYTES).contains(&name.len())

@@ -1,37 +1,37 @@
-//! Pure. Which keys lie by their hash tags. In a ring without them, their keys can be moved there,
-//! one part of the ring after the other.
+//! Pure. Tracks which keys are placed by their hash tag. A ring created without hash tags can
+//! migrate to them, one part of the ring at a time.
 
 use serde::{Deserialize, Serialize};
 
 use crate::{Point, RingRange};
 
-/// Into so many parts the ring is divided for that. The keys of one part are not served while they
-/// move.
+/// Number of equal parts into which the migration divides the ring. The tagged keys of a part are
+/// unavailable while they move.
 pub const MIGRATED_PARTS: u16 = 256;
 
-/// Which keys with a hash tag lie by it.
+/// Which tagged keys are placed by their hash tag.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum HashTags {
-    /// None.
+    /// Hash tags are ignored.
     #[default]
     Off,
-    /// Those whose own points are in the first parts of the ring.
+    /// Hash tags apply to keys whose untagged point is in a part that has been migrated.
     Migrating(TagMigration),
-    /// All.
+    /// Hash tags apply to all keys.
     On,
 }
 
-/// How many keys have been moved to the slots of their hash tags.
+/// Progress of moving keys to the slots of their hash tags.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct TagMigration {
-    /// Parts of the ring of which all have been moved, of [`MIGRATED_PARTS`].
+    /// Number of fully migrated parts, out of [`MIGRATED_PARTS`].
     pub done: u16,
-    /// Whether those of the next part are on their way.
+    /// Whether the keys of the next part are being moved.
     pub moving: bool,
 }
 
 impl HashTags {
-    /// Whether they count for keys whose own points are here.
+    /// Whether hash tags apply to a key with the given untagged point.
     pub(crate) fn count_at(self, own: Point) -> bool {
         match self {
             Self::Off => false,
@@ -40,7 +40,7 @@ impl HashTags {
         }
     }
 
-    /// The share of the ring in which they count, in `0.0 ..= 1.0`.
+    /// The fraction of the ring in which hash tags apply, in `0.0 ..= 1.0`.
     #[must_use]
     pub fn share(self) -> f64 {
         match self {
@@ -50,7 +50,7 @@ impl HashTags {
         }
     }
 
-    /// The part of the ring whose keys are on their way to the slots of their hash tags.
+    /// The part of the ring whose keys are being moved, if any.
     #[must_use]
     pub fn moving(self) -> Option<RingRange> {
         let Self::Migrating(TagMigration { done, moving: true }) = self else { return None };
@@ -60,7 +60,7 @@ impl HashTags {
 }
 
 impl TagMigration {
-    /// The next step, `None` after the last one. It begins with another part only where it may.
+    /// Returns the next step, or `None` after the last. A new part starts only if `may_begin`.
     pub(crate) const fn next(self, may_begin: bool) -> Option<Self> {
         let done = self.done + self.moving as u16;
         if done == MIGRATED_PARTS && !self.moving {
@@ -74,7 +74,7 @@ impl TagMigration {
     }
 }
 
-/// The points of a part.
+/// Number of points in one part.
 const PART: u128 = 1 << (u128::BITS - MIGRATED_PARTS.ilog2());
 
 const fn part_of(point: Point) -> u16 {
@@ -87,7 +87,7 @@ mod tests {
     use crate::KeyHash;
 
     #[test]
-    fn every_part_moves_once_and_then_all_tags_count() {
+    fn every_part_moves_once_and_then_all_tags_apply() {
         let key = b"{tag}key";
         let [off, on] = [HashTags::Off, HashTags::On]
             .map(|hash_tags| KeyHash { hash_tags, database: 3 }.point(key));

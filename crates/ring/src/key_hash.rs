@@ -1,29 +1,29 @@
-//! Pure. Where keys lie on the ring: at their MD5, or, with hash tags, in the slot of their tag.
+//! Pure. Maps a key to its point on the ring: its MD5, or a point in the slot of its hash tag.
 
 use memchr::memchr;
 
 use crate::{HashTags, Point, RingRange};
 
-/// So many upper bits of a point are its slot. A slot has one owner where hash tags count.
+/// Number of high bits of a point that form its slot. With hash tags, a slot has a single owner.
 const SLOT_BITS: u32 = 24;
-/// The bits of a point inside its slot.
+/// Mask for a point's offset within its slot.
 const INSIDE_SLOT: u128 = u128::MAX >> SLOT_BITS;
-/// The bits of a point that tell the database. No two keys share the others.
+/// Mask for the bits of a point that encode the database. The other bits identify the key.
 const DATABASE: u128 = 0b1_1111;
 
-/// How the keys of one database become points.
+/// Maps the keys of one database to points.
 ///
-/// Keys with the same hash tag share a slot, as do databases with the same key.
+/// Keys with the same hash tag share a slot, and a key has the same slot in every database.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct KeyHash {
-    /// Which keys with a hash tag lie by their tags.
+    /// Which tagged keys are placed by their hash tag.
     pub hash_tags: HashTags,
-    /// The database: 0 to 31.
+    /// The database number, from 0 to 31.
     pub database: u8,
 }
 
 impl KeyHash {
-    /// Where a key lies.
+    /// Returns the point at which `key` is stored.
     #[must_use]
     pub fn point(self, key: &[u8]) -> Point {
         let own = self.own_point(key);
@@ -31,12 +31,12 @@ impl KeyHash {
         tag.map_or(own, |tag| in_slot_of(tag, own))
     }
 
-    /// Where a key lies without hash tags.
+    /// Returns the point that `key` has if hash tags are ignored.
     fn own_point(self, key: &[u8]) -> Point {
         Point(Point::of(key).0 ^ u128::from(self.database) & DATABASE)
     }
 
-    /// Where a key goes that is on its way to the slot of its hash tag; `None` for every other key.
+    /// Returns the new point of `key` if the hash tag migration is currently moving it.
     #[must_use]
     pub fn destination(self, key: &[u8]) -> Option<Point> {
         let part = self.hash_tags.moving()?;
@@ -45,7 +45,7 @@ impl KeyHash {
         Some(in_slot_of(tag, own))
     }
 
-    /// Whether keys at these points live together, whoever joins or leaves the ring.
+    /// Whether keys at these points always share a shard, regardless of the ring's membership.
     #[must_use]
     pub fn joins(self, one: Point, other: Point) -> bool {
         one.0 ^ other.0 <= if self.hash_tags == HashTags::On { INSIDE_SLOT } else { DATABASE }
@@ -56,7 +56,7 @@ fn in_slot_of(tag: &[u8], own: Point) -> Point {
     Point(Point::of(tag).slot_start().0 | own.0 & INSIDE_SLOT)
 }
 
-/// The database of a key at this point; `None` where no key hash puts it there.
+/// Returns the database of `key` given its point, or `None` if no [`KeyHash`] maps it there.
 #[must_use]
 pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     let apart = Point::of(key).0 ^ point.0;
@@ -66,8 +66,8 @@ pub fn database_of(key: &[u8], point: Point) -> Option<u8> {
     u8::try_from(apart & DATABASE).ok().filter(|_| is_right)
 }
 
-/// What of a key counts, as in Redis Cluster: the part between the first `{` and the next `}`,
-/// unless that is empty.
+/// Extracts the hash tag as Redis Cluster does: the bytes between the first `{` and the next `}`.
+/// An empty tag is ignored.
 fn hash_tag(key: &[u8]) -> Option<&[u8]> {
     let start = 1 + memchr(b'{', key)?;
     let rest = key.get(start..)?;
@@ -76,12 +76,12 @@ fn hash_tag(key: &[u8]) -> Option<&[u8]> {
 }
 
 impl Point {
-    /// The first point of its slot.
+    /// The first point of this point's slot.
     pub(crate) const fn slot_start(self) -> Self {
         Self(self.0 & !INSIDE_SLOT)
     }
 
-    /// All points of its slot.
+    /// The range covered by this point's slot.
     #[must_use]
     pub fn slot(self) -> RingRange {
         RingRange::new(self.slot_start(), Self(self.0 | INSIDE_SLOT)).unwrap_or(RingRange::FULL)
@@ -96,7 +96,7 @@ mod tests {
     const TAGGED: KeyHash = KeyHash { hash_tags: HashTags::On, database: 0 };
 
     #[test]
-    fn tags_are_those_of_redis_cluster() {
+    fn hash_tags_follow_the_redis_cluster_rules() {
         for (key, tag) in [
             ("user:{7}:name", Some("7")),
             ("{a}", Some("a")),
@@ -113,17 +113,20 @@ mod tests {
     }
 
     #[test]
-    fn keys_of_one_tag_share_a_slot_and_no_point() {
+    fn keys_with_the_same_tag_share_a_slot_but_not_a_point() {
         let [one, other] = [b"{a}1", b"{a}2"].map(|key| TAGGED.point(key));
         assert!(one != other && TAGGED.joins(one, other));
-        assert!(TAGGED.joins(one, TAGGED.point(b"a")), "the tag itself is a key of that slot");
+        assert!(
+            TAGGED.joins(one, TAGGED.point(b"a")),
+            "a key equal to the tag is in the same slot"
+        );
         assert!(!TAGGED.joins(one, TAGGED.point(b"{b}1")));
         let [one, other] = [b"{a}1", b"{a}2"].map(|key| PLAIN.point(key));
         assert!(!PLAIN.joins(one, other) && PLAIN.joins(one, one));
     }
 
     #[test]
-    fn a_point_tells_the_database() {
+    fn the_database_can_be_recovered_from_the_point() {
         for hash_tags in [HashTags::Off, HashTags::On] {
             for key in [&b"plain"[..], b"{a}1"] {
                 for database in [0, 1, 15, 16, 31] {

@@ -1,5 +1,5 @@
-//! Pure. The MD5 consistent-hash ring: points, ranges, placement of tokens, lookup, the difference
-//! of two ownerships, and the numbered ring document.
+//! Pure. Consistent hashing on MD5: points, ranges, token placement, owner lookup, the difference
+//! between two assignments, and the ring document from which the hash ring is built.
 
 mod diff;
 mod digits;

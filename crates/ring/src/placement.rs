@@ -1,27 +1,27 @@
-//! Pure. Where the tokens of a member lie.
+//! Pure. Places a member's tokens on the hash ring.
 //!
-//! Classic: token i is MD5("{name}-{i}"). Balanced: token i is one of [`CANDIDATES`] salted MD5
-//! outputs, MD5("{name}-{i}~{salt}"), chosen when the member joins:
-//! - pace: token by token the newcomer takes the candidate whose range is nearest to an even split
-//!   of what it still lacks over the tokens it has left, from a member that has too much;
-//! - refinement: then each token is chosen again, with all others in place, by the sum of the
-//!   squared shares, until nothing changes.
+//! With classic placement, token i is MD5("{name}-{i}"). With balanced placement, it is one of
+//! [`CANDIDATES`] salted hashes, MD5("{name}-{i}~{salt}"), chosen in two passes on joining:
+//! - Greedy: each token aims for the new member's missing share divided by its remaining tokens,
+//!   and takes the closest candidate, preferably from a member that owns more than its share.
+//! - Refinement: each token is chosen again, with all others fixed, to minimize the sum of the
+//!   squared shares. This repeats until nothing changes, up to a limit.
 //!
-//! Only the newcomer's ranges move, and the salts make the ring a function of its document.
+//! Only the new member's ranges move. The salts are stored, so the document determines the ring.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
 use crate::{Placement, Point};
 
-/// How many salts a token of balanced placement chooses from.
+/// Number of salts that balanced placement tries for each token.
 pub const CANDIDATES: u8 = 8;
-/// How often all tokens of a newcomer are chosen again at most.
+/// Maximum number of refinement passes over a new member's tokens.
 const REFINEMENTS: usize = 8;
-/// Up to which largest share over the mean a server gets the tokens back that it had.
+/// Highest ratio of largest to mean share at which a rejoining shard gets its old tokens back.
 const EVEN_ENOUGH: f64 = 1.03;
 
-/// Token `index` of the member.
+/// Computes token number `index` of the named member. Classic placement ignores `salt`.
 #[must_use]
 pub fn token(placement: Placement, name: &str, index: u16, salt: u8) -> Point {
     match placement {
@@ -30,18 +30,18 @@ pub fn token(placement: Placement, name: &str, index: u16, salt: u8) -> Point {
     }
 }
 
-/// The share of the ring that a token owns whose predecessor is `previous`.
+/// Returns the fraction of the ring that `token` owns if the token before it is `previous`.
 fn share_between(previous: Point, token: Point) -> f64 {
     let width = token.0.wrapping_sub(previous.0);
     if width == 0 { 1.0 } else { width as f64 / (u128::MAX as f64 + 1.0) }
 }
 
-/// The tokens of the members so far, for choosing those of the next one.
+/// The tokens and shares of the existing members, used to choose the tokens of the next one.
 #[derive(Clone, Default)]
 pub(crate) struct Landscape {
-    /// Token to member, which is a number by the order of joining.
+    /// Maps each token to its member's index in join order.
     tokens: BTreeMap<Point, usize>,
-    /// Share of the ring by member.
+    /// The fraction of the ring that each member owns.
     shares: Vec<f64>,
 }
 
@@ -54,7 +54,7 @@ impl Landscape {
         }
     }
 
-    /// Adds a member and chooses its salts; `token` gives the token of each number and salt.
+    /// Adds a member and returns its chosen salts. `token` maps (index, salt) to a token.
     pub(crate) fn add_balanced(
         &mut self,
         virtual_nodes: u16,
@@ -73,7 +73,7 @@ impl Landscape {
         chosen.into_iter().map(|(salt, _)| salt).collect()
     }
 
-    /// Whether the ring is about even after adding a member with these tokens.
+    /// Whether the ring would stay balanced after adding a member with these tokens.
     pub(crate) fn stays_even_with(&self, tokens: impl IntoIterator<Item = Point>) -> bool {
         let mut next = self.clone();
         next.add(tokens);
@@ -86,7 +86,7 @@ impl Landscape {
         self.shares.len() - 1
     }
 
-    /// Takes the best candidate of each token by the newcomer's pace.
+    /// The greedy pass: picks the candidate for each token that is closest to the desired width.
     fn pace(&mut self, member: usize, candidates: &[Vec<Point>]) -> Vec<(u8, Point)> {
         let target = 1.0 / self.shares.len() as f64;
         let mut chosen = Vec::with_capacity(candidates.len());
@@ -99,7 +99,7 @@ impl Landscape {
         chosen
     }
 
-    /// Chooses each token again; says whether that changed anything.
+    /// One refinement pass. Returns whether any token changed.
     fn refine(
         &mut self,
         member: usize,
@@ -119,8 +119,8 @@ impl Landscape {
         changed
     }
 
-    /// How far a token would be from the pace. One that takes from a member below the target, or
-    /// nothing at all, comes after all others.
+    /// Scores a candidate by how far its width is from the desired width; lower is better.
+    /// Candidates that take nothing, or take from a member at or below `target`, rank last.
     fn distance(&self, point: Point, member: usize, target: f64, pace: f64) -> f64 {
         match self.would_take(point) {
             None => 0.0,
@@ -131,7 +131,7 @@ impl Landscape {
         }
     }
 
-    /// By how much one more token would raise the sum of the squared shares (half of it).
+    /// Half the increase in the sum of squared shares if `member` gained a token at `point`.
     fn unevenness(&self, point: Point, member: usize) -> f64 {
         match self.would_take(point) {
             Some((donor, width)) if donor != member => {
@@ -141,7 +141,8 @@ impl Landscape {
         }
     }
 
-    /// From whom a new token would take which share; `None` in an empty ring.
+    /// Returns the member that would lose a share to a token at `point`, and the size of that
+    /// share. Returns `None` if the ring is empty.
     fn would_take(&self, point: Point) -> Option<(usize, f64)> {
         if let Some(holder) = self.tokens.get(&point) {
             return Some((*holder, 0.0));
@@ -156,7 +157,7 @@ impl Landscape {
     fn insert(&mut self, point: Point, member: usize) {
         match self.would_take(point) {
             None => self.shares[member] += 1.0,
-            // Of two members with the same token the earlier one keeps it.
+            // If two members have the same token, the one that joined first keeps it.
             Some((_, 0.0)) => return,
             Some((donor, width)) => {
                 self.shares[donor] -= width;
@@ -181,7 +182,7 @@ impl Landscape {
     }
 }
 
-/// The candidate of the least cost, the first one of several, and its salt.
+/// Returns the salt and point of the cheapest candidate. Ties go to the lowest salt.
 fn best_of(points: &[Point], cost: impl Fn(Point) -> f64) -> (u8, Point) {
     let mut best = (f64::INFINITY, (0, Point::MIN));
     for (salt, point) in (0..CANDIDATES).zip(points.iter().copied()) {

@@ -1,10 +1,10 @@
-//! Pure. A point of the ring: the MD5 of a key, read as a big-endian 128-bit number.
+//! Pure. A point on the hash ring: the MD5 of a key, read as a big-endian 128-bit number.
 
 use md5::{Digest, Md5};
 
-/// A place on the ring, `0 ..= 2^128 - 1`.
+/// A position on the hash ring, in `0 ..= 2^128 - 1`.
 ///
-/// Its JSON and text form is 32 lower-case hexadecimal digits.
+/// In JSON and text, a point is written as 32 lower-case hexadecimal digits.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Point(pub u128);
 
@@ -14,25 +14,25 @@ impl Point {
     /// The last point.
     pub const MAX: Self = Self(u128::MAX);
 
-    /// The point of a key: MD5 (RFC 1321) of its bytes, big-endian.
+    /// Hashes `key` with MD5 (RFC 1321) and reads the digest as a big-endian number.
     #[must_use]
     pub fn of(key: &[u8]) -> Self {
         Self(u128::from_be_bytes(Md5::digest(key).into()))
     }
 
-    /// The 16 bytes whose order is the order of points.
+    /// The big-endian bytes, which sort in the same order as the points.
     #[must_use]
     pub const fn to_be_bytes(self) -> [u8; 16] {
         self.0.to_be_bytes()
     }
 
-    /// The next point, or `None` after the last one.
+    /// The next point, or `None` for [`Point::MAX`].
     #[must_use]
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The point before, or `None` before the first one.
+    /// The previous point, or `None` for [`Point::MIN`].
     #[must_use]
     pub fn previous(self) -> Option<Self> {
         self.0.checked_sub(1).map(Self)

@@ -1,8 +1,8 @@
-//! Pure. Ranges of the ring, sets of ranges, and maps from ranges to values.
+//! Pure. Ranges of the hash ring, sets of ranges, and maps from ranges to values.
 //!
-//! An [`RingRange`] is inclusive at both ends and never wraps: what wraps around zero is two
-//! ranges. So the whole ring is one range, no range is empty, and set algebra needs no special
-//! case.
+//! A [`RingRange`] is inclusive at both ends and never wraps: an interval that crosses zero is
+//! stored as two ranges. As a result the whole ring is a single range, no range is empty, and the
+//! set operations need no special cases.
 
 use std::collections::BinaryHeap;
 
@@ -28,7 +28,7 @@ impl TryFrom<RangeText> for RingRange {
     type Error = &'static str;
 
     fn try_from(text: RangeText) -> Result<Self, Self::Error> {
-        Self::new(text.start, text.last).ok_or("a range starts at or before its last point")
+        Self::new(text.start, text.last).ok_or("a range must not start after its last point")
     }
 }
 
@@ -36,7 +36,7 @@ impl RingRange {
     /// The whole ring.
     pub const FULL: Self = Self { start: Point::MIN, last: Point::MAX };
 
-    /// `start ..= last`, or `None` where `start > last`.
+    /// Creates the range `start ..= last`. Returns `None` if `start > last`.
     #[must_use]
     pub fn new(start: Point, last: Point) -> Option<Self> {
         (start <= last).then_some(Self { start, last })
@@ -48,7 +48,7 @@ impl RingRange {
         self.start
     }
 
-    /// The last point, which belongs to the range.
+    /// The last point, inclusive.
     #[must_use]
     pub const fn last(&self) -> Point {
         self.last
@@ -60,7 +60,7 @@ impl RingRange {
         self.start <= point && point <= self.last
     }
 
-    /// The points in both.
+    /// The points in both ranges, or `None` if they are disjoint.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Option<Self> {
         Self::new(self.start.max(other.start), self.last.min(other.last))
@@ -74,7 +74,7 @@ impl RingRange {
     }
 }
 
-/// Values over disjoint ranges, in point order; neighbours of equal value are one range.
+/// A sorted map from disjoint ranges to values. Adjacent ranges with equal values are merged.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(try_from = "Vec<RangeEntry<V>>", into = "Vec<RangeEntry<V>>")]
 #[serde(bound(
@@ -99,8 +99,7 @@ impl<V: Clone + PartialEq> TryFrom<Vec<RangeEntry<V>>> for RangeMap<V> {
         for entry in entries {
             let range = RingRange::new(entry.start, entry.last);
             let range = range.filter(|range| next.is_some_and(|next| next <= range.start));
-            let range =
-                range.ok_or("the ranges of a map are valid, in point order and disjoint")?;
+            let range = range.ok_or("the ranges of a map must be valid, sorted and disjoint")?;
             next = range.last.next();
             map.push(range, entry.value);
         }
@@ -124,7 +123,7 @@ impl<V: Clone + PartialEq> Default for RangeMap<V> {
 }
 
 impl<V: Clone + PartialEq> FromIterator<(RingRange, V)> for RangeMap<V> {
-    /// Ranges in any order; of overlapping ones the later entry has the points.
+    /// Accepts ranges in any order. If ranges overlap, the later entry wins.
     fn from_iter<I: IntoIterator<Item = (RingRange, V)>>(entries: I) -> Self {
         let mut map = Self::default();
         for (range, value) in entries {
@@ -139,7 +138,7 @@ impl<V: Clone + PartialEq> FromIterator<(RingRange, V)> for RangeMap<V> {
 }
 
 impl<V: Clone + PartialEq> RangeMap<V> {
-    /// Ranges in any order; of overlapping ones the greatest value has the points.
+    /// Builds a map from ranges in any order. If ranges overlap, the greatest value wins.
     #[must_use]
     pub fn of_greatest(mut entries: Vec<(RingRange, V)>) -> Self
     where
@@ -170,13 +169,13 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         map
     }
 
-    /// The value of the range that holds the point.
+    /// The value at `point`, if any.
     #[must_use]
     pub fn get(&self, point: Point) -> Option<&V> {
         self.entry(point).map(|(_, value)| value)
     }
 
-    /// The range that holds the point, and its value.
+    /// The range that contains `point`, and its value.
     #[must_use]
     pub fn entry(&self, point: Point) -> Option<(RingRange, &V)> {
         let after = self.0.partition_point(|(range, _)| range.start <= point);
@@ -189,7 +188,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         self.0.iter().map(|(range, value)| (*range, value))
     }
 
-    /// How many ranges there are.
+    /// The number of ranges.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
@@ -201,7 +200,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         self.0.is_empty()
     }
 
-    /// Gives every point of the ranges this value, whatever it had before.
+    /// Sets every point in `ranges` to `value`, replacing any previous value.
     pub fn insert(&mut self, ranges: impl Into<RangeSet>, value: V) {
         let ranges = ranges.into();
         self.remove(&ranges);
@@ -213,12 +212,12 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         }
     }
 
-    /// Takes the value from every point of the set.
+    /// Removes every point in `ranges` from the map.
     pub fn remove(&mut self, ranges: &RangeSet) {
         *self = self.restrict(&ranges.complement());
     }
 
-    /// Where both maps have a value: the ranges in point order, with both values.
+    /// Iterates in point order over the ranges present in both maps, yielding both values.
     pub(crate) fn meet<'a, W: Clone + PartialEq>(
         &'a self,
         other: &'a RangeMap<W>,
@@ -239,7 +238,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         })
     }
 
-    /// The part of the map that lies in the set.
+    /// The part of the map that lies within `ranges`.
     #[must_use]
     pub fn restrict(&self, ranges: &RangeSet) -> Self {
         let mut result = Self::default();
@@ -253,7 +252,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         self.iter().map(|(range, _)| range).collect()
     }
 
-    /// The greatest value within the set.
+    /// The greatest value within `ranges`, if any.
     #[must_use]
     pub fn greatest_in(&self, ranges: &RangeSet) -> Option<V>
     where
@@ -262,7 +261,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
         self.restrict(ranges).0.into_iter().map(|(_, value)| value).max()
     }
 
-    /// The points whose value fits.
+    /// The points whose value satisfies the predicate.
     pub fn ranges_where(&self, mut fits: impl FnMut(&V) -> bool) -> RangeSet {
         self.iter().filter(|(_, value)| fits(value)).map(|(range, _)| range).collect()
     }
@@ -280,7 +279,7 @@ impl<V: Clone + PartialEq> RangeMap<V> {
     }
 }
 
-/// A set of points as disjoint ranges in point order; neighbours are one range.
+/// A set of points, stored as sorted, disjoint ranges. Adjacent ranges are merged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(from = "Vec<RingRange>", into = "Vec<RingRange>")]
 pub struct RangeSet(RangeMap<()>);
@@ -304,7 +303,7 @@ impl From<RingRange> for RangeSet {
 }
 
 impl FromIterator<RingRange> for RangeSet {
-    /// Ranges in any order; overlaps and neighbours are merged.
+    /// Accepts ranges in any order, and merges those that overlap or are adjacent.
     fn from_iter<I: IntoIterator<Item = RingRange>>(ranges: I) -> Self {
         let mut ranges: Vec<RingRange> = ranges.into_iter().collect();
         ranges.sort_unstable();
@@ -322,7 +321,7 @@ impl FromIterator<RingRange> for RangeSet {
 }
 
 impl RangeSet {
-    /// Every point.
+    /// The set of all points.
     #[must_use]
     pub fn full() -> Self {
         RingRange::FULL.into()
@@ -333,31 +332,31 @@ impl RangeSet {
         self.0.iter().map(|(range, ())| range)
     }
 
-    /// The highest of its points; `None` where it has none.
+    /// The highest point, or `None` if the set is empty.
     #[must_use]
     pub fn last_point(&self) -> Option<Point> {
         self.iter().next_back().map(|range| range.last)
     }
 
-    /// How many ranges there are.
+    /// The number of ranges.
     #[must_use]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether the set holds no point.
+    /// Whether the set is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether the set holds the point.
+    /// Whether the set contains `point`.
     #[must_use]
     pub fn contains(&self, point: Point) -> bool {
         self.0.get(point).is_some()
     }
 
-    /// The range that holds the point.
+    /// The range that contains `point`, if any.
     #[must_use]
     pub fn range_of(&self, point: Point) -> Option<RingRange> {
         self.0.entry(point).map(|(range, ())| range)
@@ -369,19 +368,19 @@ impl RangeSet {
         other.subtract(self).is_empty()
     }
 
-    /// The points in either.
+    /// The points in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         self.iter().chain(other.iter()).collect()
     }
 
-    /// The points in both.
+    /// The points in both sets.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         Self(self.0.restrict(other))
     }
 
-    /// Whether there are points in both.
+    /// Whether the sets have a point in common.
     #[must_use]
     pub fn overlaps(&self, other: &Self) -> bool {
         !self.intersection(other).is_empty()

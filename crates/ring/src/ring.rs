@@ -1,29 +1,29 @@
-//! Pure. The ring of one document: who owns which point.
+//! Pure. The hash ring built from a ring document, which finds the owner of any point.
 
 use crate::{DocumentError, Point, RangeMap, RangeSet, RingDocument, RingRange};
 
-/// Tokens a bucket of the lookup index holds on average, at most.
+/// Approximate number of tokens per bucket of the lookup index.
 const TOKENS_PER_BUCKET: usize = 2;
 
-/// Tokens in point order with their owners.
+/// A hash ring: sorted tokens and the members that own them.
 ///
-/// Token t owns the points from the previous token up to t, without t itself: a point that equals
-/// a token belongs to the next one. Of two members with the same token the earlier one has it.
+/// A token owns the points from the previous token (inclusive) up to itself (exclusive), so a point
+/// equal to a token belongs to the next one. A duplicate token goes to the older member.
 #[derive(Clone, Debug)]
 pub struct Ring {
     members: Vec<String>,
-    /// Distinct, in order, never empty.
+    /// Sorted, distinct and never empty.
     tokens: Vec<Point>,
-    /// The member of each token.
+    /// For each token, the index of its owner in `members`.
     owners: Vec<u32>,
-    /// By the highest bits of a point: how many tokens lie before the bucket.
+    /// Indexed by the high bits of a point: the number of tokens before that bucket.
     buckets: Vec<u32>,
-    /// How far a point is shifted to find its bucket.
+    /// The right shift that turns a point into its bucket index.
     shift: u32,
 }
 
 impl Ring {
-    /// The ring that the document describes.
+    /// Validates the document and builds its ring.
     pub fn from_document(document: &RingDocument) -> Result<Self, DocumentError> {
         document.validate()?;
         let tokens = (0..).zip(&document.members).flat_map(|(number, member): (u32, _)| {
@@ -33,7 +33,7 @@ impl Ring {
         Ok(Self::from_tokens(names, tokens))
     }
 
-    /// Members by number; at least one token.
+    /// Builds a ring from (token, member index) pairs. Panics if there are no tokens.
     pub(crate) fn from_tokens(
         members: Vec<String>,
         tokens: impl IntoIterator<Item = (Point, u32)>,
@@ -54,19 +54,19 @@ impl Ring {
         Self { members, tokens, owners, buckets, shift }
     }
 
-    /// The members in the order in which they joined.
+    /// The member names, in the order in which they joined.
     #[must_use]
     pub fn members(&self) -> &[String] {
         &self.members
     }
 
-    /// Who owns the point, as an index of [`Ring::members`].
+    /// The owner of `point`, as an index into [`Ring::members`].
     #[must_use]
     pub fn owner_index(&self, point: Point) -> usize {
         self.owners[self.token_after(point)] as usize
     }
 
-    /// Who owns the point.
+    /// The name of the shard that owns `point`.
     #[must_use]
     pub fn owner(&self, point: Point) -> &str {
         &self.members[self.owner_index(point)]
@@ -78,7 +78,7 @@ impl Ring {
         self.pieces().map(|(range, owner)| (range, self.members[owner].clone())).collect()
     }
 
-    /// What the member owns; nothing if there is no such member.
+    /// The ranges that the named shard owns. Empty if it is not a member.
     #[must_use]
     pub fn ranges_of(&self, name: &str) -> RangeSet {
         self.assignment().ranges_where(|owner| owner == name)
@@ -103,8 +103,7 @@ impl Ring {
         if after == self.tokens.len() { 0 } else { after }
     }
 
-    /// Every point once, in point order: the range before each token, and what follows the last
-    /// one.
+    /// Covers the ring in point order: the range before each token, then the range after the last.
     fn pieces(&self) -> impl Iterator<Item = (RingRange, usize)> {
         let starts = std::iter::once(Point::MIN).chain(self.tokens.iter().copied());
         let lasts = self.tokens.iter().map(|token| token.previous()).chain([Some(Point::MAX)]);

@@ -1,11 +1,11 @@
-//! Pure. JSON files that say whether they are whole: their last member is the MD5 of all before it.
+//! Pure. Checksums for JSON files: the last field of the object is the MD5 of the text before it.
 
 use crate::Point;
 
-/// In front of the checksum.
+/// The text that precedes the checksum value.
 const MEMBER: &str = ",\n  \"checksum\": \"";
 
-/// Adds the checksum to a JSON object that has members.
+/// Appends a checksum field to a non-empty JSON object.
 #[must_use]
 pub fn seal(json: &str) -> String {
     let json = json.trim_end();
@@ -13,8 +13,8 @@ pub fn seal(json: &str) -> String {
     format!("{members}{}", end_of(members.as_bytes()))
 }
 
-/// Whether nothing has changed since [`seal`]. Files without a checksum are older, and taken as
-/// they are. White space at the end, which editors add and remove, does not count.
+/// Whether `json` is unchanged since [`seal`]. A file without a checksum passes, because older
+/// releases wrote none. Trailing whitespace is ignored, because editors add and remove it.
 #[must_use]
 pub fn is_whole(json: &[u8]) -> bool {
     let at = json.windows(MEMBER.len()).rposition(|window| window == MEMBER.as_bytes());
@@ -32,10 +32,10 @@ mod tests {
     use crate::{Placement, RingDocument};
 
     #[test]
-    fn a_flipped_bit_is_noticed_or_changes_nothing() {
+    fn a_flipped_bit_is_detected_or_harmless() {
         let id = "00000000000000000000000000000007";
         let document = RingDocument::bootstrap(id, Placement::Balanced, 4, [("kv-0", id)]).unwrap();
-        assert!(is_whole(document.to_json().as_bytes()), "one without a checksum is taken");
+        assert!(is_whole(document.to_json().as_bytes()), "a file without a checksum is accepted");
         let sealed = seal(&document.to_json());
         assert!(is_whole(sealed.as_bytes()));
         assert_eq!(RingDocument::from_json(sealed.as_bytes()), Ok(document.clone()));

@@ -1,7 +1,7 @@
-//! Shell. Keeps a script within its time and memory.
+//! Shell. Enforces the time and memory limits of a script.
 //!
-//! Lua's allocator enforces the memory limit, and [`Buffer`] bounds what is built outside of it.
-//! The clock is read by a hook between instructions, and by library functions as they work.
+//! Lua's allocator enforces the memory limit, and [`Buffer`] limits what is built outside of Lua.
+//! The clock is checked by an instruction hook, and periodically inside library functions.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -14,23 +14,23 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::failure::Abort;
 use crate::limits::{MAX_BUFFER_BYTES, MAX_MEMORY_BYTES};
 
-/// The most instructions, so that an endless loop ends the same way on any machine.
+/// Maximum number of instructions, so that an infinite loop fails the same way on any hardware.
 const MAX_INSTRUCTIONS: usize = 20_000_000;
 
-/// Processor time, which does not advance while the process is paused or the machine is busy.
+/// Limit on CPU time, which does not advance while the process is paused or descheduled.
 const MAX_CPU_TIME: Duration = Duration::from_millis(500);
-/// Elapsed time, which includes waiting for the disk.
+/// Limit on elapsed time, which includes waiting for the disk.
 const MAX_ELAPSED_TIME: Duration = Duration::from_secs(2);
-/// A longer gap between two readings of the clock may be a pause, and counts only this much.
+/// A longer gap between two clock readings may be a process pause, so it counts only this much.
 const MAX_COUNTED_GAP: Duration = Duration::from_millis(100);
-/// Reading the processor time is a system call, which short scripts never make.
+/// Minimum time between samples. Reading the CPU time is a system call, which short scripts avoid.
 const MIN_SAMPLE_GAP: Duration = Duration::from_millis(5);
 
-/// The most instructions between two readings of the clock.
+/// Maximum number of instructions between two clock readings.
 const MAX_HOOK_INTERVAL: usize = 256;
-/// The most steps of library functions between two readings of the clock.
+/// Maximum number of library function steps between two clock readings.
 const MAX_UNCHECKED_STEPS: usize = 1_024;
-/// Handling so many bytes counts as one step.
+/// Processing this many bytes counts as one step.
 const BYTES_PER_STEP: usize = 16;
 
 /// Decides when a script is out of time.
@@ -38,7 +38,7 @@ const BYTES_PER_STEP: usize = 16;
 pub(crate) struct Timer {
     last_sample: Instant,
     elapsed: Duration,
-    /// The processor time of the thread at the first sample.
+    /// The thread's CPU time at the first sample.
     first_cpu_time: Option<Duration>,
 }
 
@@ -60,7 +60,7 @@ impl Timer {
     }
 }
 
-/// What the running script has used. Only one thread uses it at a time, but mlua wants `Sync`.
+/// The resources used by the running script. Access is single-threaded, but mlua requires `Sync`.
 #[derive(Debug)]
 pub(crate) struct Bounds {
     timer: Mutex<Timer>,
@@ -79,13 +79,13 @@ impl Bounds {
         }
     }
 
-    /// Starts counting for another script.
+    /// Resets the timer and the instruction count for the next script.
     pub(crate) fn reset(&self) {
         *self.timer.lock() = Timer::new(Instant::now());
         self.n_instructions.store(0, Ordering::Relaxed);
     }
 
-    /// Takes back instructions that did the work of a library function.
+    /// Refunds instructions that the prelude spent on work that Redis does in C.
     pub(crate) fn refund_instructions(&self, count: usize) {
         let n_instructions = self.n_instructions.load(Ordering::Relaxed).saturating_sub(count);
         self.n_instructions.store(n_instructions, Ordering::Relaxed);
@@ -96,7 +96,7 @@ impl Bounds {
         if is_expired { Err(Abort::Time) } else { Ok(()) }
     }
 
-    /// Accounts for a step of work on so many bytes, where no hook sees the time go by.
+    /// Accounts for one step of work on `n_bytes` in Rust code, which the hook cannot interrupt.
     #[inline]
     pub(crate) fn charge(&self, n_bytes: usize) -> Result<(), Abort> {
         // A load and a store are several times faster than an atomic addition.
@@ -106,11 +106,11 @@ impl Bounds {
         if is_due { self.check_time() } else { Ok(()) }
     }
 
-    /// Sets the hook that ends a script; to be called whenever its memory may have grown.
+    /// Installs the hook that aborts a script. Call this whenever memory usage may have grown.
     ///
-    /// One instruction can take time in proportion to the memory in use: it may compare or
-    /// concatenate the longest string, or call a C function on the largest table. So the more
-    /// memory is in use, the more often the hook runs.
+    /// A single instruction can take time proportional to the memory in use: it may compare or
+    /// concatenate the longest string, or call a C function on the largest table. The hook
+    /// therefore runs more often as memory usage grows.
     pub(crate) fn adjust_hook(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
         let interval = MAX_MEMORY_BYTES / lua.used_memory().next_power_of_two();
         let interval = interval.clamp(1, MAX_HOOK_INTERVAL);
@@ -130,11 +130,11 @@ impl Bounds {
         })
     }
 
-    /// To be called at the end of each garbage collection, which is how a script that doubles its
-    /// memory with each instruction is noticed in time.
+    /// Must be called after each garbage collection. This catches a script that doubles its memory
+    /// with every instruction before the hook would.
     pub(crate) fn after_collection(self: &Arc<Self>, lua: &Lua) -> mlua::Result<()> {
-        // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit:
-        // the next collection is due at twice the live memory, or halfway to the limit.
+        // Lua 5.1 does not collect when an allocation fails, so garbage must not reach the limit.
+        // Schedule the next collection at twice the live memory, or halfway to the limit if sooner.
         let live = lua.used_memory().max(1);
         let percent = (live + MAX_MEMORY_BYTES) / 2 * 100 / live;
         lua.gc_set_pause(percent.clamp(105, 200) as i32);
@@ -142,7 +142,7 @@ impl Bounds {
     }
 }
 
-/// Bytes that a library function builds outside of the interpreter.
+/// A size-limited buffer for output that a library function builds outside the Lua heap.
 #[derive(Debug)]
 pub(crate) struct Buffer<'a> {
     bytes: Vec<u8>,

@@ -1,4 +1,4 @@
-//! Pure. Values of Lua as replies, and back.
+//! Pure. Converts between Lua values and Redis replies.
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
@@ -9,20 +9,20 @@ use crate::failure::Abort;
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REPLY_DEPTH};
 use crate::number::{EXACT_DIGITS, LUA_DIGITS, as_number, number_text, to_i64};
 
-/// The metatables of the prelude's read-only tables have this field.
+/// The metatable field that marks the prelude's read-only tables.
 pub(crate) const READ_ONLY_MARK: &str = "__ringkv_read_only";
 
-/// What C sees of a string: the bytes before the first zero.
+/// Truncates `bytes` at the first NUL, as C code would see the string.
 pub(crate) fn c_string(bytes: &[u8]) -> &[u8] {
     bytes.split_at(memchr::memchr(0, bytes).unwrap_or(bytes.len())).0
 }
 
-/// The keys and values of a table, in the order of `next`.
+/// Iterates over the entries of a table in the order of Lua's `next`.
 pub(crate) fn entries<'a>(
     table: &'a Table,
     bounds: &'a Bounds,
 ) -> Result<mlua::TablePairs<'a, Value, Value>, Abort> {
-    // Walking a table takes as long as it has ever been large, even if it is empty now.
+    // Traversal time depends on the table's peak size, even if the table is empty now.
     bounds.check_time()?;
     if let Some(metatable) = table.metatable()
         && metatable.raw_get::<bool>(READ_ONLY_MARK)?
@@ -32,7 +32,7 @@ pub(crate) fn entries<'a>(
     Ok(table.pairs())
 }
 
-/// A reply as a script sees it, after `redis.setresp(3)` or without.
+/// Converts a reply to a Lua value. `is_resp3` is true after `redis.setresp(3)`.
 ///
 /// Tables grow entry by entry as they do in Redis, because the order of `pairs` depends on that.
 pub(crate) fn to_lua(
@@ -81,7 +81,7 @@ pub(crate) fn to_lua(
             typed("map", Value::Table(map))?
         }
         Reply::Map(pairs) => array(&mut pairs.iter().flat_map(|(name, value)| [name, value]))?,
-        // No command that scripts can call has these.
+        // No command available to scripts returns these types.
         Reply::Set(_)
         | Reply::Verbatim(_)
         | Reply::VerbatimAs(..)
@@ -91,12 +91,12 @@ pub(crate) fn to_lua(
     }))
 }
 
-/// Makes the reply of a script, within its limits.
+/// Converts a script's result to a reply, enforcing the size and depth limits.
 #[derive(Debug)]
 pub(crate) struct ReplyBuilder<'a> {
     bounds: &'a Bounds,
     n_bytes_left: usize,
-    /// Whether the script ended under `redis.setresp(3)`.
+    /// Whether `redis.setresp(3)` was in effect when the script finished.
     is_resp3: bool,
 }
 
@@ -105,7 +105,7 @@ impl<'a> ReplyBuilder<'a> {
         Self { bounds, n_bytes_left: max_bytes.min(MAX_MEMORY_BYTES), is_resp3 }
     }
 
-    /// The reply for a value that the script returned inside of so many tables.
+    /// Converts a value that is nested in `depth` tables.
     pub(crate) fn reply(&mut self, value: &Value, depth: usize) -> Result<Reply, Abort> {
         self.take(size_of::<Reply>())?;
         Ok(match value {
@@ -123,7 +123,7 @@ impl<'a> ReplyBuilder<'a> {
         })
     }
 
-    /// The reply for a table such as `{ok = 'fine'}`. The first field that has the right type wins.
+    /// Converts a table such as `{ok = 'fine'}`. The first field that has the right type wins.
     fn scalar(&mut self, table: &Table) -> Result<Option<Reply>, Abort> {
         if let Value::String(text) = table.raw_get("err")? {
             let text = self.error_text(&text.as_bytes())?;
@@ -169,7 +169,7 @@ impl<'a> ReplyBuilder<'a> {
         values.collect::<Result<_, _>>().map(Reply::Array)
     }
 
-    /// The reply for an error that the script did not catch, as the prelude has recorded it.
+    /// Builds the reply for an uncaught error from the record that the prelude made of it.
     pub(crate) fn uncaught_error(&mut self, error: &Table, text: &[u8]) -> Result<Reply, Abort> {
         let message = match error.raw_get("value")? {
             Value::Table(table) => match table.raw_get("err")? {
@@ -194,12 +194,12 @@ impl<'a> ReplyBuilder<'a> {
 
     fn error_text(&mut self, text: &[u8]) -> Result<String, Abort> {
         let text = c_string(text);
-        // A byte that is not UTF-8 is replaced by three.
+        // Each invalid UTF-8 byte may become a three-byte replacement character.
         self.take(text.len() * if str::from_utf8(text).is_ok() { 1 } else { 3 })?;
         Ok(String::from_utf8_lossy(text).into_owned())
     }
 
-    /// A copy with spaces in the place of line breaks.
+    /// Copies `text`, replacing line breaks with spaces.
     fn line(&mut self, text: &[u8]) -> Result<Bytes, Abort> {
         self.take(text.len())?;
         Ok(text

@@ -1,10 +1,10 @@
-//! Pure. The two ways in which a script fails: errors, which it can catch, and aborts.
+//! Pure. The two ways in which a script fails: catchable errors and uncatchable aborts.
 
 use crate::limits::{
     MAX_BUFFER_BYTES, MAX_MEMORY_BYTES, MAX_REPLY_DEPTH, MAX_TEXT_BYTES, MAX_VALUES,
 };
 
-/// Why a script was stopped where Redis would have let it go on.
+/// The reason for stopping a script that Redis would have allowed to continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Abort {
     #[error("the script ran for too long")]
@@ -21,7 +21,7 @@ pub(crate) enum Abort {
     Nesting,
     #[error("the script passes too many values to or from a function (at most {MAX_VALUES})")]
     Values,
-    #[error("a script has at most {MAX_TEXT_BYTES} bytes")]
+    #[error("a script is limited to {MAX_TEXT_BYTES} bytes")]
     TextSize,
     #[error("the reply of the script is too long")]
     ReplySize,
@@ -31,18 +31,18 @@ pub(crate) enum Abort {
     Unsupported(String),
     #[error("the interpreter failed: {0}")]
     Interpreter(String),
-    /// The host's error reply.
+    /// The host aborted the script with this error reply.
     #[error("{0}")]
     Host(String),
 }
 
 impl Abort {
-    /// The text of the error reply.
+    /// Returns the text of the error reply.
     pub(crate) fn into_text(self) -> String {
         match self {
             Self::Host(text) => text,
             Self::Time | Self::Memory | Self::ReplySize | Self::Values => {
-                format!("ERR {self}; nothing was applied; let it do less at a time")
+                format!("ERR {self}; nothing was applied; do less work per script")
             }
             _ => format!("ERR {self}; nothing was applied"),
         }
@@ -70,10 +70,10 @@ impl From<mlua::Error> for Abort {
     }
 }
 
-/// Why a library function has no result.
+/// The failure of a library function.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The message of an error that Redis raises too, without its position.
+    /// A catchable error that Redis also raises. The message excludes the source position.
     Error(Vec<u8>),
     Abort(Box<Abort>),
 }
@@ -83,7 +83,7 @@ impl Failure {
         Self::Error(message.into())
     }
 
-    /// Lua's error for the argument at a position from 1. The name of the function depends on the
+    /// Builds Lua's "bad argument" error for a 1-based position. The function name depends on the
     /// call site, so it is filled in when the error is raised.
     pub(crate) fn bad_argument(position: usize, reason: impl AsRef<[u8]>) -> Self {
         let start = format!("bad argument #{position} to '?' (");

@@ -1,9 +1,9 @@
-//! Shell. Redis' scripts in Lua 5.1.
+//! Shell. Runs Redis scripts in a sandboxed Lua 5.1 interpreter.
 //!
-//! A script sees its keys and arguments, and what its [`Host`] answers; no file, clock or process,
-//! and no variable of another script. It behaves as in Redis 7.0, errors included, or it is
-//! *aborted*: it has exceeded a limit or used a feature that is not supported. A script cannot
-//! catch an abort, and the caller discards its writes.
+//! A script can access only its keys, its arguments and the replies of its [`Host`]. It cannot
+//! reach files, clocks, processes or the variables of other scripts. A script either behaves as in
+//! Redis 7.0, including errors, or is *aborted* because it exceeded a limit or used an unsupported
+//! feature. A script cannot catch an abort, and the caller discards its writes.
 
 mod bounds;
 mod convert;
@@ -25,11 +25,11 @@ pub use limits::MAX_MEMORY_BYTES;
 pub use scripts::{Script, Scripts};
 pub use source::{check, is_read_only};
 
-/// Who answers the commands of one run of a script.
+/// Executes the commands that a script issues.
 pub trait Host {
-    /// The reply to `redis.call` and `redis.pcall`. A script can catch a [`Reply::Error`].
+    /// Executes a command for `redis.call` or `redis.pcall`. Scripts can catch a [`Reply::Error`].
     ///
     /// # Errors
-    /// The text of an error reply that aborts the script.
+    /// An `Err` aborts the script, and holds the text of the error reply.
     fn call(&mut self, command: Command) -> Result<Reply, String>;
 }

@@ -1,9 +1,9 @@
-//! Shell. What scripts find: Lua's own functions that are safe, and the libraries of Redis.
+//! Shell. The script environment: the safe parts of Lua's standard library, and Redis' libraries.
 //!
 //! Scripts never call Rust directly. `library/prelude.lua` wraps each function, because only Lua
 //! can count arguments before mlua takes references to them, and raise an error that is a plain
-//! value. A function in Rust therefore returns `true` and its results, or `false` and an error
-//! message. An error that it raises itself is always an [`Abort`].
+//! value. A Rust function therefore returns `true` and its results, or `false` and an error
+//! message. Any error that it raises directly is an [`Abort`].
 
 mod bits;
 mod call;
@@ -28,27 +28,27 @@ use crate::failure::{Abort, Failure};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_TEXT_BYTES, MAX_VALUES};
 use call::Call;
 
-/// Lua's limit on the stack of a C function.
+/// Lua's limit on the stack size of a C function.
 const MAX_C_VALUES: usize = 8_000;
 
 /// The entry points of the prelude.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
-    /// Takes a script, the line of its tail call, the host, `KEYS` and `ARGV`. Returns the script's
-    /// result, the error that it did not catch, and whether it chose RESP3.
+    /// Runs a script. Takes the script, the line of its tail call, the host, `KEYS` and `ARGV`.
+    /// Returns the result, the uncaught error if any, and whether the script selected RESP3.
     pub(crate) run: Function,
     /// The metatable whose finalizer reports garbage collections.
     sentinel: Table,
 }
 
 impl Drop for Sandbox {
-    /// Closing the interpreter runs all finalizers, and this one would use it.
+    /// Removes the finalizer, which would otherwise use the interpreter while it is being closed.
     fn drop(&mut self) {
         let _ = self.sentinel.clear();
     }
 }
 
-/// Replaces the globals of an interpreter by those of scripts.
+/// Replaces the interpreter's globals with the sandboxed environment.
 pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> {
     let libraries = lua.create_table()?;
     let library = |name: &str| -> mlua::Result<Library<'_>> {
@@ -77,7 +77,7 @@ pub(crate) fn install(lua: &Lua, bounds: &Arc<Bounds>) -> mlua::Result<Sandbox> 
     Ok(Sandbox { run, sentinel })
 }
 
-/// What the prelude needs to enforce limits and to report errors.
+/// Registers what the prelude needs to enforce limits and report errors.
 fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     let Library { lua, bounds, table } = internal;
     table.set("max_values", MAX_VALUES)?;
@@ -105,7 +105,7 @@ fn install_support(internal: &Library<'_>) -> mlua::Result<()> {
     table.set("after_collection", lua.create_function(move |lua, ()| bounds.after_collection(lua))?)
 }
 
-/// A table of functions that are written in Rust.
+/// A Lua table of functions implemented in Rust.
 struct Library<'a> {
     lua: &'a Lua,
     bounds: &'a Arc<Bounds>,

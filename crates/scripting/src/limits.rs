@@ -1,18 +1,16 @@
-//! Pure. The limits on the sizes of what a script handles. Those on time are in `bounds`.
+//! Pure. Size limits for scripts and their data.
 
-/// The most bytes that the interpreter, with the values of a script, may take. Its reply may take
-/// as many.
+/// Maximum memory of the interpreter, including a script's values. Also the maximum reply size.
 pub const MAX_MEMORY_BYTES: usize = 64 << 20;
-/// The longest string that a library function builds, and the longest command.
+/// Maximum size of a command, or of a string that a library function builds.
 pub(crate) const MAX_BUFFER_BYTES: usize = MAX_MEMORY_BYTES / 2;
-/// The longest source text: compiling can take quadratic time, and cannot be interrupted.
+/// Maximum source size. Compilation can take quadratic time and cannot be interrupted.
 pub(crate) const MAX_TEXT_BYTES: usize = 64 << 10;
-/// The most arguments and results of one call of a library function. Each takes one of the
-/// [`MAX_REFERENCES`].
+/// Maximum number of arguments and results in one library call. Each uses one reference.
 pub(crate) const MAX_VALUES: usize = 4_000;
-/// The deepest JSON or MessagePack value. Each level takes two references.
+/// Maximum nesting of a JSON or MessagePack value. Each level uses two references.
 pub(crate) const MAX_NESTING: usize = 1_000;
-/// The most Lua values that Rust holds at a time; mlua panics at 8,000.
+/// Maximum number of Lua values that Rust holds at once. mlua panics at 8,000.
 pub(crate) const MAX_REFERENCES: usize = 7_900;
-/// The deepest reply. With the array of an EXEC around it, routers can still read it.
+/// Maximum nesting of a reply. Low enough that routers can decode it inside an EXEC array.
 pub(crate) const MAX_REPLY_DEPTH: usize = 24;

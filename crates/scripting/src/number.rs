@@ -1,18 +1,18 @@
-//! Pure. Lua's numbers as Redis' C code prints and casts them.
+//! Pure. Formats and casts Lua numbers exactly as Redis' C code does.
 
 use mlua::Value;
 
 /// The significant digits with which Lua prints a number.
 pub(crate) const LUA_DIGITS: usize = 14;
-/// So many significant digits identify any double.
+/// The number of significant digits that identifies any double.
 pub(crate) const EXACT_DIGITS: usize = 17;
 
-/// C leaves a cast that overflows undefined. x86 gives the lowest integer, and ARM saturates as
-/// Rust does. Lua's own functions follow the processor, so these do too.
+/// An overflowing cast is undefined in C: x86 yields the minimum integer, while ARM saturates as
+/// Rust does. Lua's built-in functions follow the CPU, so these casts do too.
 const IS_X86: bool = cfg!(target_arch = "x86_64");
 const TWO_TO_63: f64 = (1_u64 << 63) as f64;
 
-/// The number that a value is. Lua 5.1 has only doubles; mlua calls the whole ones integers.
+/// Returns `value` if it is a number. Lua 5.1 has only doubles; mlua calls whole ones integers.
 pub(crate) fn as_number(value: &Value) -> Option<f64> {
     match *value {
         Value::Integer(number) => Some(number as f64),

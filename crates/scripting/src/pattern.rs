@@ -1,31 +1,30 @@
-//! Pure. Lua's patterns, as its own library matches them, but with a bound: a short pattern can
-//! keep that one busy for years.
+//! Pure. Lua pattern matching with a time limit. The results match Lua's built-in matcher, which a
+//! short pattern can keep busy for years.
 
 use crate::bounds::Bounds;
 use crate::convert::c_string;
 use crate::failure::{Abort, Failure};
 
-/// The most captures of a pattern.
 const MAX_CAPTURES: usize = 32;
-/// How deep one match may lie in another.
+/// Maximum recursion depth of the matcher.
 const MAX_DEPTH: usize = 200;
 
-/// What a capture has caught.
+/// The state of one capture.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Capture {
-    /// These bytes of the text.
+    /// The start and end offsets of the captured text.
     Text(usize, usize),
-    /// `()`: where it stands in the text, from 1 on.
+    /// A position capture, `()`, counted from 1.
     Position(usize),
-    /// It is not closed yet.
+    /// A capture that starts at this offset and is not closed yet.
     Open(usize),
 }
 
-/// One text and one pattern.
+/// Matches one pattern against one text. In its methods, `s` indexes the text and `p` the pattern.
 pub(crate) struct Matcher<'a> {
     text: &'a [u8],
     pattern: &'a [u8],
-    /// Whether the match has to begin where it is looked for.
+    /// Whether the pattern starts with `^`.
     is_anchored: bool,
     pub(crate) captures: Vec<Capture>,
     depth: usize,
@@ -46,7 +45,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Where the first match at or after a place begins and ends.
+    /// Returns the start and end of the first match at or after `from`.
     pub(crate) fn find(&mut self, from: usize) -> Result<Option<(usize, usize)>, Failure> {
         for start in from..=self.text.len() {
             if let Some(end) = self.find_here(start)? {
@@ -59,7 +58,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Where a match that begins at this place ends.
+    /// Returns the end of the match that begins at `start`, if there is one.
     fn find_here(&mut self, start: usize) -> Result<Option<usize>, Failure> {
         self.captures.clear();
         self.match_at(start, 0)
@@ -69,7 +68,7 @@ impl<'a> Matcher<'a> {
         self.pattern.get(place).copied()
     }
 
-    /// The end of a match of the pattern from `p` on that begins at `s`.
+    /// Matches the pattern from `p` against the text from `s`, and returns the end of the match.
     fn match_at(&mut self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         if self.depth == MAX_DEPTH {
             return Err(Abort::Nesting.into());
@@ -139,7 +138,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// As many as there are of the class at `p`, then what follows.
+    /// Greedily matches the class at `p`, and backtracks until the rest of the pattern matches.
     fn match_most(
         &mut self,
         least: usize,
@@ -208,7 +207,7 @@ impl<'a> Matcher<'a> {
         Ok(end)
     }
 
-    /// The text of an earlier capture, once more.
+    /// Matches a back-reference such as `%1`.
     fn match_capture(&self, s: usize, digit: u8) -> Result<Option<usize>, Failure> {
         let place = usize::from(digit).checked_sub(usize::from(b'1'));
         let (start, end) = match place.and_then(|place| self.captures.get(place)) {
@@ -223,7 +222,7 @@ impl<'a> Matcher<'a> {
         Ok(found)
     }
 
-    /// From an opening byte to the closing one that belongs to it.
+    /// Matches `%bxy`: an opening byte and everything up to the closing byte that balances it.
     fn match_balance(&self, s: usize, p: usize) -> Result<Option<usize>, Failure> {
         let Some((open, close)) = self.at(p).zip(self.at(p + 1)) else {
             return Err(Failure::error("unbalanced pattern"));
@@ -248,7 +247,7 @@ impl<'a> Matcher<'a> {
         Ok(None)
     }
 
-    /// Where the class that begins at `p` ends.
+    /// Returns the end of the character class that starts at `p`.
     fn end_of_class(&self, p: usize) -> Result<usize, Failure> {
         match self.at(p) {
             Some(b'%') if self.at(p + 1).is_none() => {
@@ -257,7 +256,7 @@ impl<'a> Matcher<'a> {
             Some(b'%') => Ok(p + 2),
             Some(b'[') => {
                 let mut p = if self.at(p + 1) == Some(b'^') { p + 2 } else { p + 1 };
-                // A bracket that stands first is one of the set.
+                // A `]` in the first position is a member of the set.
                 loop {
                     self.bounds.charge(0)?;
                     match self.at(p) {
@@ -274,7 +273,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// Whether the byte at `s` is of the class from `p` to `end`.
+    /// Whether the byte at `s` is in the class that spans `p..end`.
     fn is_single(&self, s: usize, p: usize, end: usize) -> Result<bool, Failure> {
         self.bounds.charge(0)?;
         let Some(&byte) = self.text.get(s) else { return Ok(false) };
@@ -286,7 +285,7 @@ impl<'a> Matcher<'a> {
         }
     }
 
-    /// `last` is the closing bracket of the set that begins at `p`.
+    /// Whether `byte` is in the set that starts at `p` and has its closing bracket at `last`.
     fn is_in_set(&self, byte: u8, mut p: usize, last: usize) -> Result<bool, Failure> {
         let is_negated = self.at(p + 1) == Some(b'^');
         p += if is_negated { 2 } else { 1 };
@@ -314,7 +313,7 @@ impl<'a> Matcher<'a> {
     }
 }
 
-/// Whether a byte is what `%` and this letter stand for; the capital stands for all others.
+/// Whether `byte` is in a class such as `%a`. An upper-case letter selects the complement.
 fn is_of_class(byte: u8, class: u8) -> bool {
     let is_of = match class.to_ascii_lowercase() {
         b'a' => byte.is_ascii_alphabetic(),

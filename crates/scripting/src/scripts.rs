@@ -1,4 +1,4 @@
-//! Shell. The interpreter, and the scripts that it has compiled.
+//! Shell. The Lua interpreter and its cache of compiled scripts.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
@@ -16,23 +16,23 @@ use crate::library::{self, Sandbox};
 use crate::limits::{MAX_MEMORY_BYTES, MAX_REFERENCES};
 use crate::source::{compile, tail_call_line};
 
-/// The text of all scripts that are kept; the oldest ones go.
+/// Maximum total source size of the cached scripts. The oldest are evicted first.
 const MAX_KEPT_BYTES: usize = 4 << 20;
-/// The most scripts that are kept. Each takes one of the [`MAX_REFERENCES`].
+/// Maximum number of cached scripts. Each uses one of the [`MAX_REFERENCES`].
 const MAX_KEPT_SCRIPTS: usize = 1_000;
-/// The most live memory between scripts. Beyond it, the interpreter starts afresh.
+/// Maximum live memory between scripts. Above this, the interpreter is recreated.
 const MAX_IDLE_BYTES: usize = MAX_MEMORY_BYTES / 8;
-/// Less garbage than this is left to Lua's collector.
+/// Less garbage than this does not trigger a collection between scripts.
 const MIN_RELEASED_BYTES: usize = 1 << 20;
 
-/// One run of a script.
+/// One invocation of a script.
 #[derive(Clone, Debug)]
 pub struct Script<'a> {
-    /// In Lua.
+    /// The Lua source.
     pub text: &'a Bytes,
-    /// `KEYS`.
+    /// The contents of the `KEYS` table.
     pub keys: Vec<&'a [u8]>,
-    /// `ARGV`.
+    /// The contents of the `ARGV` table.
     pub arguments: Vec<&'a [u8]>,
 }
 
@@ -42,15 +42,15 @@ struct Compiled {
     tail_call_line: Option<usize>,
 }
 
-/// Runs scripts, one after the other.
+/// A sandboxed interpreter that runs one script at a time.
 #[derive(Debug)]
 pub struct Scripts {
-    // Dropped before the interpreter, which it needs for that.
+    // Declared before `lua`, because dropping the sandbox needs the interpreter.
     sandbox: Sandbox,
     lua: Lua,
     pub(crate) bounds: Arc<Bounds>,
     compiled: HashMap<Bytes, Compiled>,
-    /// Their texts, the oldest first.
+    /// The keys of `compiled`, oldest first.
     kept: VecDeque<Bytes>,
     n_kept_bytes: usize,
     /// The memory in use after the last collection between scripts.
@@ -58,10 +58,10 @@ pub struct Scripts {
 }
 
 impl Scripts {
-    /// An interpreter whose `math.random` starts from a random seed.
+    /// Creates an interpreter whose `math.random` starts from a random seed.
     ///
     /// # Errors
-    /// The interpreter has no memory to begin with.
+    /// Returns the text of the error reply if the interpreter cannot allocate its initial memory.
     pub fn new() -> Result<Self, String> {
         Self::start().map_err(|error| format!("ERR scripts cannot run: {error}"))
     }
@@ -69,24 +69,25 @@ impl Scripts {
     fn start() -> mlua::Result<Self> {
         let libraries = StdLib::STRING | StdLib::TABLE | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        // Whole collections, because incremental ones fall behind a script with long strings.
+        // Use full collections, because incremental ones cannot keep up with long strings.
         lua.gc_set_step_multiplier(0);
         let bounds = Arc::new(Bounds::new());
         let sandbox = library::install(&lua, &bounds)?;
-        // If mlua had to grow its stack of references at the memory limit, the process would end.
+        // Grow mlua's reference stack now. Growing it at the memory limit would abort the process.
         let references = (0..MAX_REFERENCES).map(|_| lua.create_string(""));
         drop(references.collect::<mlua::Result<Vec<_>>>()?);
         let (compiled, kept) = Default::default();
         Ok(Self { sandbox, lua, bounds, compiled, kept, n_kept_bytes: 0, n_idle_bytes: 0 })
     }
 
-    /// Runs a script with the answers of a host. The reply has at most so many bytes.
+    /// Runs a script, sending its commands to `host`. The reply is limited to `max_reply_bytes`.
     ///
-    /// A [`Reply::Error`] is one that Redis gives too; the writes before it stay, as in Redis.
+    /// A [`Reply::Error`] is an error that Redis would also return. As in Redis, the writes made
+    /// before it still apply.
     ///
     /// # Errors
-    /// The script was aborted by a limit, an unsupported feature or the host, and none of its
-    /// writes may be applied. The text of the error reply.
+    /// Returns the text of the error reply if a limit, an unsupported feature or the host aborted
+    /// the script. The caller must then discard all of its writes.
     pub fn run(
         &mut self,
         script: &Script<'_>,
@@ -98,7 +99,7 @@ impl Scripts {
             Ok(compiled) => self.call(compiled, script, max_reply_bytes, host),
             Err(error) => Ok(Reply::Error(error.into())),
         });
-        // Lua raises these from anywhere, also past Rust frames whose references then leak.
+        // Lua can raise these errors anywhere, skipping Rust frames and leaking their references.
         let may_have_leaked =
             matches!(outcome, Err(Abort::Memory | Abort::Stack | Abort::Interpreter(_)));
         if may_have_leaked || !self.release_memory() {
@@ -120,7 +121,7 @@ impl Scripts {
             Ok(function) => Compiled { function, tail_call_line: tail_call_line(text) },
             Err(error) => return Ok(Err(error)),
         };
-        // Else it would keep the whole of a client's read buffer.
+        // Copy the text so that the cache does not keep the client's whole read buffer alive.
         let text = Bytes::copy_from_slice(text);
         self.n_kept_bytes += text.len();
         while (self.n_kept_bytes > MAX_KEPT_BYTES || self.kept.len() >= MAX_KEPT_SCRIPTS)
@@ -134,8 +135,8 @@ impl Scripts {
         Ok(Ok(compiled))
     }
 
-    /// The allocator has its limit only while Lua code runs: with a limit, mlua makes each value in
-    /// a protected call, which would take longer than the rest of a small script.
+    /// The memory limit is set only while Lua code runs. With a limit, mlua creates each value in a
+    /// protected call, which would dominate the running time of a small script.
     fn call(
         &self,
         Compiled { function, tail_call_line }: Compiled,
@@ -163,9 +164,9 @@ impl Scripts {
         }
     }
 
-    /// `KEYS` or `ARGV`.
+    /// Builds the `KEYS` or `ARGV` table.
     fn load(&self, words: &[&[u8]]) -> Result<Table, Abort> {
-        // The capacity that Redis' table has grown to. `#` depends on it once there are holes.
+        // Match the capacity of Redis' table, because `#` depends on it once there are holes.
         let capacity = if words.is_empty() { 0 } else { words.len().next_power_of_two() };
         let table = self.lua.create_table_with_capacity(capacity, 0)?;
         for (index, word) in (1..).zip(words) {
@@ -178,14 +179,14 @@ impl Scripts {
         Ok(table)
     }
 
-    /// Collects what a large script has left, which would count against the next one and slow it
-    /// down. False if too much memory is still in use.
+    /// Collects the garbage of a large script, which would count against the next script and slow
+    /// it down. Returns false if too much memory is still in use.
     fn release_memory(&mut self) -> bool {
         let mut n_bytes = self.lua.used_memory();
         if n_bytes <= 2 * self.n_idle_bytes + MIN_RELEASED_BYTES {
             return true;
         }
-        // Each collection only halves Lua's own buffers.
+        // Repeat, because each collection only halves Lua's internal buffers.
         while self.lua.gc_collect().is_ok() && self.lua.used_memory() < n_bytes / 4 * 3 {
             n_bytes = self.lua.used_memory();
         }

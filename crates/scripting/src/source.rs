@@ -1,34 +1,34 @@
-//! Pure. The text of a script: its shebang line, and whether it compiles.
+//! Pure. Parses a script's shebang line and compiles its source.
 
 use mlua::{ChunkMode, Function, Lua, LuaOptions, StdLib};
 
 use crate::failure::Abort;
 use crate::limits::MAX_TEXT_BYTES;
 
-/// What Lua's messages call a script.
+/// The name of a script in Lua's error messages.
 pub(crate) const CHUNK_NAME: &str = "@user_script";
 
 const READ_ONLY: &str = "no-writes";
-/// The flags of a shebang line. The others ask for what is so here, or cannot be.
+/// The accepted shebang flags. Only `no-writes` has an effect; the others do not apply to ringkv.
 const FLAGS: [&str; 5] =
     [READ_ONLY, "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
-/// Makes sure that a text is a script.
+/// Checks that a script compiles, without running it.
 ///
 /// # Errors
-/// The text of the error reply.
+/// Returns the text of the error reply if the script is invalid or too long.
 pub fn check(text: &[u8]) -> Result<(), String> {
     let lua = Lua::new_with(StdLib::NONE, LuaOptions::new()).map_err(Abort::from);
     lua.and_then(|lua| compile(&lua, text).map(|outcome| outcome.map(drop)))
         .map_err(Abort::into_text)?
 }
 
-/// Whether a script says that it writes nothing.
+/// Whether a script declares the `no-writes` flag in its shebang line.
 pub fn is_read_only(text: &[u8]) -> bool {
     text.len() <= MAX_TEXT_BYTES && split_shebang(text).is_ok_and(|(is_read_only, _)| is_read_only)
 }
 
-/// The script as a function, or the error with which Redis refuses it.
+/// Compiles a script. The inner error is the reply with which Redis would reject it.
 pub(crate) fn compile(lua: &Lua, text: &[u8]) -> Result<Result<Function, String>, Abort> {
     if text.len() > MAX_TEXT_BYTES {
         return Err(Abort::TextSize);
@@ -46,8 +46,8 @@ pub(crate) fn compile(lua: &Lua, text: &[u8]) -> Result<Result<Function, String>
     }
 }
 
-/// Whether a first line such as `#!lua flags=no-writes` forbids writes, and the code. The code
-/// keeps the end of that line, so that errors name the right one.
+/// Returns whether a shebang such as `#!lua flags=no-writes` forbids writes, and the code after it.
+/// The code keeps the shebang's newline, so that line numbers in errors stay correct.
 fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
     if !text.starts_with(b"#!") {
         return Ok((false, text));
@@ -74,10 +74,11 @@ fn split_shebang(text: &[u8]) -> Result<(bool, &[u8]), String> {
     Ok((is_read_only, code))
 }
 
-/// The number of the only line that can hold a tail call, as in `return f(x)`.
+/// Returns the number of the line that may contain a tail call, as in `return f(x)`, if there is
+/// exactly one such line.
 ///
-/// Lua forgets the position of a tail call to a Lua function. Our libraries are Lua functions and
-/// Redis' are not, so an error in one of them takes its line from here.
+/// Lua discards the position of a tail call to a Lua function. Our libraries are Lua functions,
+/// unlike Redis', so an error in one of them takes its line number from here.
 pub(crate) fn tail_call_line(text: &[u8]) -> Option<usize> {
     let may_hold_one = |line: &[u8]| {
         let start = memchr::memmem::find(line, b"return");

@@ -8,7 +8,7 @@ use resp::redis::Reply;
 
 use crate::{Host, Script, Scripts};
 
-/// Answers ECHO, and remembers what else it was asked.
+/// A host that returns canned replies and records every command.
 #[derive(Debug, Default)]
 struct Asked(Vec<String>);
 
@@ -33,7 +33,7 @@ fn scripts() -> Scripts {
     Scripts::new().expect("an interpreter")
 }
 
-/// The answer of a script with the keys `k1` and `k2` and the arguments `a1` and 7, in one line.
+/// Runs a script with the keys `k1` and `k2` and the arguments `a1` and 7. Formats the result.
 fn run_in(scripts: &mut Scripts, text: &str) -> String {
     let text = Bytes::copy_from_slice(text.as_bytes());
     let script = Script { text: &text, keys: vec![b"k1", b"k2"], arguments: vec![b"a1", b"7"] };
@@ -79,7 +79,7 @@ fn show(reply: &Reply) -> String {
 }
 
 #[test]
-fn values_become_replies_and_back() {
+fn values_convert_to_and_from_replies() {
     check(&[
         ("return {KEYS[1], KEYS[2], ARGV[1], ARGV[2], #KEYS}", "[k1 k2 a1 7 :2]"),
         ("local t = {} for n = 1, 99 do t[n] = n end return unpack(t)", ":1"),
@@ -195,7 +195,7 @@ fn only_the_flag_makes_a_script_read_only() {
 }
 
 #[test]
-fn an_error_ends_a_script_that_does_not_catch_it() {
+fn an_uncaught_error_ends_the_script() {
     let sha = resp::redis::script_name(b"redis.call('FAIL') return 1");
     check(&[
         ("return redis.pcall('FAIL')", "-WRONG by purpose after FAIL"),
@@ -223,7 +223,7 @@ fn an_error_ends_a_script_that_does_not_catch_it() {
 }
 
 #[test]
-fn nothing_is_left_of_a_script() {
+fn scripts_leave_no_state_behind() {
     check(&[
         ("x = 1", "-ERR user_script:1: Attempt to modify a readonly table..."),
         ("_G.x = 1", "-ERR user_script:1: Attempt to modify a readonly table..."),

@@ -1,4 +1,4 @@
-//! Pure. The commands of Redis 7.0 that ringkv does not have, by feature.
+//! Pure. The Redis 7.0 commands that ringkv does not support, grouped by feature.
 
 /// Each feature, and the names of its commands separated by spaces.
 pub(super) const MISSING: &[(&str, &str)] = &[
@@ -47,8 +47,8 @@ pub(super) const MISSING: &[(&str, &str)] = &[
     ("diagnostic commands", "debug latency lolwut monitor"),
 ];
 
-/// The feature, such as `lists`, that a command of Redis 7.0 belongs to if ringkv lacks it. `None`
-/// for ringkv's own commands and for names that Redis does not know either. Ignores ASCII case.
+/// Returns the feature, such as `lists`, that an unsupported Redis 7.0 command belongs to. Returns
+/// `None` for supported commands and for names unknown to Redis. Ignores ASCII case.
 pub fn missing_feature(name: &[u8]) -> Option<&'static str> {
     let is_named = |command: &str| command.as_bytes().eq_ignore_ascii_case(name);
     let found = MISSING.iter().find(|(_, commands)| commands.split(' ').any(is_named));

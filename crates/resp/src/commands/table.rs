@@ -1,4 +1,4 @@
-//! Pure. The rows of the command table, in the order of their names.
+//! Pure. The rows of the command table, sorted by name.
 
 use super::{CommandSpec, Keys, Kind, Spread};
 
@@ -7,13 +7,13 @@ use super::{CommandSpec, Keys, Kind, Spread};
 macro_rules! commands {
     ($($id:ident $name:literal $arity:literal [$first:literal $last:literal $step:literal]
        $kind:ident $spread:ident $since:literal $summary:literal $syntax:literal;)*) => {
-        /// Every command of the table.
+        /// Identifies a command in the table.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Id {
             $(#[doc = $summary] $id,)*
         }
 
-        /// Every command, in the order of their names.
+        /// All supported commands, sorted by name.
         pub const COMMANDS: &[CommandSpec] = &[$(CommandSpec {
             id: Id::$id,
             name: $name,
@@ -30,7 +30,7 @@ macro_rules! commands {
 
 #[rustfmt::skip]
 commands! {
-    Acl "acl" -2 [0 0 0] Server One "6.0.0" "Commands about users, of whom there is one."
+    Acl "acl" -2 [0 0 0] Server One "6.0.0" "Reports the current user."
         "subcommand [argument]...";
     Append "append" 3 [1 1 1] Write One "2.0.0" "Appends a string to the value of a key."
         "key value";
@@ -50,11 +50,11 @@ commands! {
         "(AND|OR|XOR|NOT) destination key...";
     BitPos "bitpos" -3 [1 1 1] Read One "2.8.7"
         "Finds the first set or clear bit in a string." "key bit [start [end [BYTE|BIT]]]";
-    Client "client" -2 [0 0 0] Connection One "2.4.0" "Commands about client connections."
+    Client "client" -2 [0 0 0] Connection One "2.4.0" "Manages the client connection."
         "subcommand [argument]...";
     Command "command" -1 [0 0 0] Server One "2.8.13" "Returns details about the commands."
         "[subcommand] [argument]...";
-    Config "config" -2 [0 0 0] Server One "2.0.0" "Commands about the configuration."
+    Config "config" -2 [0 0 0] Server One "2.0.0" "Reads configuration parameters."
         "subcommand [argument]...";
     Copy "copy" -3 [1 2 1] Write Together "6.2.0" "Copies the value of a key to a new key."
         "source destination [DB database] [REPLACE]";
@@ -138,11 +138,11 @@ commands! {
         "pattern";
     Lcs "lcs" -3 [1 2 1] Read Together "7.0.0" "Finds the longest common substring."
         "key1 key2 [LEN] [IDX] [MINMATCHLEN minimum] [WITHMATCHLEN]";
-    Memory "memory" -2 [2 2 1] Read One "4.0.0" "Tells the memory that a key takes."
+    Memory "memory" -2 [2 2 1] Read One "4.0.0" "Estimates the memory usage of a key."
         "USAGE [key] [SAMPLES samples]";
     MGet "mget" -2 [1 -1 1] Read Elements "1.0.0" "Returns the string values of one or more keys."
         "key...";
-    Module "module" -2 [0 0 0] Server One "4.0.0" "Commands about modules, of which there is none."
+    Module "module" -2 [0 0 0] Server One "4.0.0" "Lists modules. The list is always empty."
         "subcommand [argument]...";
     Move "move" 3 [1 1 1] Write One "1.0.0" "Moves a key to another database." "key database";
     MSet "mset" -3 [1 -1 2] Write Ok "1.0.1" "Sets the string values of one or more keys."
@@ -151,7 +151,7 @@ commands! {
         "Sets the string values of one or more keys only when all keys don't exist."
         "(key value)...";
     Multi "multi" 1 [0 0 0] Connection One "1.2.0" "Starts a transaction." "";
-    Object "object" -2 [2 2 1] Read One "2.2.3" "Tells how the value of a key is stored."
+    Object "object" -2 [2 2 1] Read One "2.2.3" "Reports how the value of a key is stored."
         "(ENCODING|REFCOUNT|IDLETIME) [key]";
     Persist "persist" 2 [1 1 1] Write One "2.2.0" "Removes the expiration time of a key." "key";
     PExpire "pexpire" -3 [1 1 1] Write One "2.6.0"
@@ -182,28 +182,28 @@ commands! {
         "Creates a key from the serialized representation of a value."
         "key ttl payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ count]";
     RingkvCount "ringkv.count" 4 [0 0 0] Node One "7.0.0" "Counts keys in a part of a range." "";
-    RingkvExec "ringkv.exec" -2 [0 0 0] Node One "7.0.0" "Runs commands as one." "";
+    RingkvExec "ringkv.exec" -2 [0 0 0] Node One "7.0.0" "Runs commands atomically." "";
     RingkvFlush "ringkv.flush" -4 [0 0 0] Node One "7.0.0" "Removes keys in a part of a range." "";
     RingkvGet "ringkv.get" 2 [1 1 1] Read One "7.0.0"
         "Returns the value, version and time to live of a key." "key";
-    RingkvHello "ringkv.hello" -5 [0 0 0] Node One "7.0.0" "Makes the connection one of a router."
+    RingkvHello "ringkv.hello" -5 [0 0 0] Node One "7.0.0" "Identifies the client as a router."
         "";
     RingkvIn "ringkv.in" -3 [0 0 0] Node One "7.0.0" "Runs a command in another database." "";
     RingkvPut "ringkv.put" -3 [1 1 1] Write One "7.0.0"
-        "Sets the value of a key, by the version that it has if so wished."
+        "Sets the value of a key, optionally conditional on its current version."
         "key value [IFNONE|IFMATCH version] [PX milliseconds] [OLD]";
     RingkvRemove "ringkv.remove" -2 [1 1 1] Write One "7.0.0"
-        "Deletes a key, by the version that it has if so wished." "key [IFMATCH version]";
+        "Deletes a key, optionally conditional on its current version." "key [IFMATCH version]";
     RingkvRename "ringkv.rename" -5 [0 0 0] Node One "7.0.0" "Runs one step of a RENAME." "";
     RingkvResume "ringkv.resume" 3 [0 0 0] Node One "7.0.0"
-        "Lets commands on a refused range run again on this connection." "";
+        "Resumes this connection's commands on a range that was refused." "";
     RingkvScan "ringkv.scan" -4 [0 0 0] Node One "7.0.0" "Returns keys in a part of a range." "";
     RingkvWatch "ringkv.watch" 2 [0 0 0] Node One "7.0.0"
-        "Waits until the ranges that the node serves differ from a view." "";
+        "Waits until the ranges that the shard serves differ from the caller's view." "";
     Role "role" 1 [0 0 0] Server One "2.8.12" "Returns the replication role." "";
     Scan "scan" -2 [0 0 0] Range One "2.8.0" "Iterates over the key names."
         "cursor [MATCH pattern] [COUNT count] [TYPE type]";
-    Script "script" -2 [0 0 0] Server One "2.6.0" "Commands about Lua scripts."
+    Script "script" -2 [0 0 0] Server One "2.6.0" "Manages the Lua script cache."
         "subcommand [argument]...";
     Select "select" 2 [0 0 0] Connection One "1.0.0" "Changes the selected database." "database";
     Set "set" -3 [1 1 1] Write One "1.0.0" "Sets the string value of a key."
@@ -217,7 +217,7 @@ commands! {
         "Sets the string value of a key only when the key doesn't exist." "key value";
     SetRange "setrange" 4 [1 1 1] Write One "2.2.0"
         "Overwrites a part of a string value with another by an offset." "key offset value";
-    SlowLog "slowlog" -2 [0 0 0] Server One "2.2.12" "Commands about commands that took long."
+    SlowLog "slowlog" -2 [0 0 0] Server One "2.2.12" "Reads or resets the slow log."
         "subcommand [argument]...";
     StrLen "strlen" 2 [1 1 1] Read One "2.2.0" "Returns the length of a string value." "key";
     SubStr "substr" 4 [1 1 1] Read One "1.0.0" "Returns a substring from a string value."
@@ -230,7 +230,7 @@ commands! {
     Unlink "unlink" -2 [1 -1 1] Write Sum "4.0.0" "Deletes keys." "key...";
     Unwatch "unwatch" 1 [0 0 0] Connection One "2.2.0" "Forgets about watched keys." "";
     Wait "wait" 3 [0 0 0] Server One "3.0.0"
-        "Returns how many followers are certain to have all earlier writes." "numreplicas timeout";
+        "Returns the number of followers known to have all earlier writes." "numreplicas timeout";
     Watch "watch" -2 [1 -1 1] Read Versions "2.2.0"
         "Monitors changes to keys to determine the execution of a transaction." "key...";
 }

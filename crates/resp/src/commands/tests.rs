@@ -6,7 +6,7 @@ use super::missing::MISSING;
 use super::{COMMANDS, Id, Kind, Spread, lookup, missing_feature, unknown_command_error};
 
 #[test]
-fn the_table_is_sorted_and_found_in_any_case() {
+fn the_table_is_sorted_and_lookup_ignores_case() {
     assert!(COMMANDS.is_sorted_by(|a, b| a.name < b.name));
     for spec in COMMANDS {
         assert_eq!(lookup(spec.name.to_ascii_uppercase().as_bytes()), Some(spec));
@@ -48,7 +48,7 @@ fn keys_are_found() {
 }
 
 #[test]
-fn keyed_kinds_have_keys_and_no_other() {
+fn only_read_and_write_commands_have_keys() {
     for spec in COMMANDS {
         let keyed = matches!(spec.kind, Kind::Read | Kind::Write);
         assert_eq!(keyed, spec.keys.first > 0, "{}", spec.name);
@@ -58,7 +58,7 @@ fn keyed_kinds_have_keys_and_no_other() {
 }
 
 #[test]
-fn an_unknown_command_is_named_as_redis_does() {
+fn the_unknown_command_error_matches_redis() {
     let error = unknown_command_error(b"f\to\0o", [b"bar".as_slice(), b"b\r\nz", b"x\0y"]);
     assert_eq!(error, "ERR unknown command 'f\to', with args beginning with: 'bar' 'b  z' 'x' ");
     let long = unknown_command_error(&[b'x'; 300], [[b'y'; 300].as_slice(), b"z"]);
@@ -67,7 +67,7 @@ fn an_unknown_command_is_named_as_redis_does() {
 }
 
 #[test]
-fn a_missing_command_names_its_own_feature() {
+fn an_unsupported_command_names_the_missing_feature() {
     for (name, feature) in [("LPUSH", "lists"), ("zAdd", "sorted sets"), ("publish", "pub/sub")] {
         let error = unknown_command_error(name.as_bytes(), [b"k".as_slice()]);
         assert!(error.ends_with(&format!(": 'k' (ringkv does not support {feature})")), "{error}");

@@ -1,8 +1,9 @@
-//! Pure. What COMMAND DOCS says of what a command takes; redis-cli makes its hints of it.
+//! Pure. Turns a command's syntax string into the argument list of COMMAND DOCS, from which
+//! redis-cli builds its hints.
 
 use super::Reply;
 
-/// Names that stand for a key, and for a number.
+/// Argument names that denote keys. [`NUMBERS`] lists those that denote integers.
 const KEYS: [&str; 6] = ["key", "newkey", "source", "destination", "key1", "key2"];
 const NUMBERS: [&str; 17] = [
     "count",
@@ -24,12 +25,12 @@ const NUMBERS: [&str; 17] = [
     "ttl",
 ];
 
-/// What a command takes, as COMMAND DOCS has it.
+/// Describes the arguments in `syntax` in the format of COMMAND DOCS.
 pub(super) fn arguments(syntax: &str) -> Vec<Reply> {
     split(syntax, ' ').map(argument).collect()
 }
 
-/// Parts between these, outside of brackets.
+/// Splits `text` at a separator, except inside brackets and parentheses.
 fn split(text: &str, between: char) -> impl Iterator<Item = &str> {
     let mut depth = 0;
     let parts = text.split(move |letter| {
@@ -75,7 +76,7 @@ fn nested(arguments: Vec<Reply>) -> Field {
     (Reply::text("arguments"), Reply::Array(arguments))
 }
 
-/// Words that belong together; the first one may stand for itself.
+/// Describes a sequence of words that form one argument. The first may be a literal token.
 fn words(text: &str) -> Vec<Field> {
     let mut parts: Vec<&str> = split(text, ' ').collect();
     let is_token = |word: &&str| word.bytes().all(|byte| byte.is_ascii_uppercase());
@@ -114,7 +115,7 @@ mod tests {
     use super::*;
     use crate::commands::{COMMANDS, CommandSpec, Id, Kind};
 
-    /// The fewest words that it takes.
+    /// The minimum number of arguments that `syntax` allows.
     fn least(syntax: &str) -> usize {
         let parts = split(syntax, ' ').filter(|part| !part.starts_with('['));
         let words = |part: &str| match part.trim_end_matches("...").strip_prefix('(') {
@@ -125,8 +126,8 @@ mod tests {
     }
 
     #[test]
-    fn each_syntax_takes_as_many_words_as_its_command() {
-        // QUIT takes anything.
+    fn each_syntax_matches_the_arity_of_its_command() {
+        // QUIT accepts any arguments.
         let public = |spec: &&CommandSpec| spec.kind != Kind::Node && spec.id != Id::Quit;
         for spec in COMMANDS.iter().filter(public) {
             let syntax = spec.syntax;
@@ -137,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn arguments_are_as_redis_tells_them() {
+    fn arguments_are_described_as_in_redis() {
         let text =
             |reply: &Reply| format!("{reply:?}").replace("Bulk(b", "(").replace(['"', ' '], "");
         let shown: Vec<String> = arguments("key [start end [BYTE|BIT]]").iter().map(text).collect();

@@ -1,4 +1,4 @@
-//! Pure. What a client said of its connection, and the commands about it.
+//! Pure. Per-connection state, and the commands that use it, such as AUTH, HELLO and SELECT.
 
 use std::borrow::Cow;
 
@@ -12,15 +12,15 @@ use super::{
     parse_integer,
 };
 
-/// How many databases clients may SELECT.
+/// The number of databases that clients can SELECT.
 pub const DATABASES: u8 = 16;
 
-/// The most arguments of a command, and bytes of one of them, before the password is given; as in
-/// Redis, or a little more.
+/// Limits on the argument count and size before a client authenticates. They match Redis' limits or
+/// are slightly higher.
 const MAX_ARGS_BEFORE_PASSWORD: usize = 16;
 const MAX_BULK_BYTES_BEFORE_PASSWORD: usize = 16 << 10;
 
-/// The answer to whoever has not given the password.
+/// The error for a client that has not authenticated.
 pub const NO_PASSWORD: &str = "NOAUTH Authentication required.";
 const NO_PASSWORD_IN_HELLO: &str = "NOAUTH HELLO must be called with the client already \
      authenticated, otherwise the HELLO <proto> AUTH <user> <pass> option can be used to \
@@ -40,33 +40,33 @@ LIST
 SETNAME <name>
     Assign the name <name> to the current connection.
 SETINFO <LIB-NAME|LIB-VER> <value>
-    Say which client library is used.
+    Set the name or version of the client library.
 HELP
     Print this help.";
 
-/// What a password is worth.
+/// The result of checking a password.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PasswordCheck {
-    /// It is the one.
+    /// The password is correct.
     Right,
-    /// It is another.
+    /// The password is incorrect.
     Wrong,
-    /// The one cannot be read now.
+    /// The configured password cannot be read at the moment.
     Unknown,
 }
 
 /// Whether the client may run commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Access {
-    /// Nobody is asked for a password.
+    /// No password is required.
     Open,
-    /// The password is still to come.
+    /// The client has not authenticated yet.
     Locked,
-    /// It was given.
+    /// The client has authenticated.
     Unlocked,
 }
 
-/// The limits for whoever has not given the password, with which AUTH and HELLO go through.
+/// Tightens `limits` for an unauthenticated client, leaving enough room for AUTH and HELLO.
 pub fn limits_before_password(limits: Limits) -> Limits {
     Limits {
         max_args: limits.max_args.min(MAX_ARGS_BEFORE_PASSWORD),
@@ -75,7 +75,7 @@ pub fn limits_before_password(limits: Limits) -> Limits {
     }
 }
 
-/// One client's connection.
+/// The state of one client connection.
 #[derive(Clone, Debug)]
 pub struct Session {
     access: Access,
@@ -92,8 +92,8 @@ pub struct Session {
 }
 
 impl Session {
-    /// Of a client that has said nothing yet. `id` is the number of the connection in the life of
-    /// the process; the time is the Unix time at which it began.
+    /// Creates the state of a new connection. `id` is unique within the process, and `connected_ms`
+    /// is the Unix time of the connection in milliseconds.
     pub fn new(id: u64, client_address: String, local_address: String, connected_ms: u64) -> Self {
         Self {
             access: Access::Open,
@@ -110,32 +110,31 @@ impl Session {
         }
     }
 
-    /// The same connection, with a password to be given first.
+    /// Requires the client to authenticate before it runs commands.
     #[must_use]
     pub fn locked(self) -> Self {
         Self { access: Access::Locked, ..self }
     }
 
-    /// Whether the password is still to come.
+    /// Whether the client still has to authenticate.
     #[inline]
     pub const fn is_locked(&self) -> bool {
         matches!(self.access, Access::Locked)
     }
 
-    /// Whether a command is answered to whoever has not given the password.
+    /// Whether an unauthenticated client may run this command.
     pub const fn is_for_all(id: Id) -> bool {
         matches!(id, Id::Auth | Id::Hello | Id::Quit | Id::Reset)
     }
 
-    /// Whether most commands are not run at present: the password is still to come, or the client
-    /// has begun a transaction.
+    /// Whether the client is unauthenticated or inside MULTI, so that most commands must not run.
     #[inline]
     pub const fn is_restricted(&self) -> bool {
         self.is_locked() || !matches!(self.transaction.state, State::None)
     }
 
-    /// The answer to a command that is not run because of that; `None` where it is answered as
-    /// ever.
+    /// Rejects or queues a command while the session is restricted, and returns the reply. Returns
+    /// `None` if the command should be handled normally.
     pub fn hold_back(&mut self, command: &Command) -> Option<Reply> {
         let spec = lookup(command.name());
         if !self.is_locked() {
@@ -145,71 +144,70 @@ impl Session {
         (!Self::is_for_all(spec.id)).then(|| Reply::Error(NO_PASSWORD.into()))
     }
 
-    /// What the command is to carry out, where it is the EXEC of a sound transaction. With that the
-    /// transaction is over.
+    /// If `command` is the EXEC of a valid transaction, ends the transaction and returns it.
     pub fn end_transaction(&mut self, command: &Command) -> Option<Transaction> {
         let is_sound = matches!(self.transaction.state, State::Queueing) && !self.is_locked();
         let ends = is_sound && command.name_is("EXEC") && command.len() == 1;
         ends.then(|| std::mem::take(&mut self.transaction))
     }
 
-    /// The answer to WATCH, by the versions that its keys have.
+    /// Records the current versions of the keys of a WATCH, and returns the reply.
     pub fn watch(&mut self, versions: impl IntoIterator<Item = Watched>) -> Reply {
         self.transaction
             .watch(versions)
             .map_or_else(|text| Reply::Error(text.into()), |()| Reply::Ok)
     }
 
-    /// The client sent what the decoder refused; a transaction is not whole without it.
+    /// Records that the decoder rejected a command, which aborts any open transaction.
     pub fn refuse_command(&mut self) {
         self.transaction.refuse();
     }
 
-    /// Memory of the keys that are watched and the commands that wait for EXEC.
+    /// The size of the watched keys and queued commands, in bytes.
     pub const fn queued_bytes(&self) -> usize {
         self.transaction.n_bytes()
     }
 
-    /// The client has shown otherwise that it may run commands.
+    /// Marks the client as authenticated by some means other than a password.
     pub fn unlock(&mut self) {
         if self.is_locked() {
             self.access = Access::Unlocked;
         }
     }
 
-    /// The number of the connection in the life of the process.
+    /// The connection ID, which is unique within the process.
     pub const fn id(&self) -> u64 {
         self.id
     }
 
-    /// The name that the client gave itself; empty without one.
+    /// The name that the client set, or empty if it has none.
     pub fn name(&self) -> &Bytes {
         &self.name
     }
 
-    /// Where the client is, for the log.
+    /// The client's address, for logging.
     pub fn client_address(&self) -> &str {
         &self.client_address
     }
 
-    /// The database of the commands from now on.
+    /// The selected database.
     #[inline]
     pub const fn database(&self) -> u8 {
         self.database
     }
 
-    /// Has commands go to any database, also to one that cannot be selected.
+    /// Switches to `database`, even if clients cannot SELECT it.
     pub const fn enter(&mut self, database: u8) {
         self.database = database;
     }
 
-    /// The protocol of the replies from now on.
+    /// The protocol in which replies are encoded.
     pub const fn protocol(&self) -> Protocol {
         self.protocol
     }
 
-    /// Answers a command of kind `Connection`; that QUIT ends the connection is up to the caller.
-    /// Passwords are checked by `check`, where one is asked for.
+    /// Executes a command of kind `Connection`. The caller must close the connection after QUIT.
+    /// `check` verifies passwords if authentication is required.
     pub fn answer(
         &mut self,
         id: Id,
@@ -251,7 +249,7 @@ impl Session {
             Id::Auth => self.auth(command, check),
             Id::Hello => self.hello(command, check),
             Id::Client => self.client(command, now_ms),
-            other => Err(format!("ERR {other:?} is not a command on connections").into()),
+            other => Err(format!("ERR {other:?} is not a connection command").into()),
         }
     }
 
@@ -278,7 +276,7 @@ impl Session {
         }
     }
 
-    /// A failure leaves the connection as it was.
+    /// Authenticates the client. A failed attempt leaves the session unchanged.
     fn log_in(
         &mut self,
         user: &[u8],
@@ -298,7 +296,7 @@ impl Session {
             }
             PasswordCheck::Wrong => Err(WRONG_PASSWORD.into()),
             PasswordCheck::Unknown => {
-                Err("ERR the password cannot be checked now; the log of the server says why".into())
+                Err("ERR the password cannot be checked now; see the server log".into())
             }
         }
     }
@@ -434,10 +432,10 @@ fn check_printable(word: &[u8], what: &str) -> Result<(), Cow<'static, str>> {
     Err(format!("ERR {what} cannot contain spaces, newlines or special characters.").into())
 }
 
-/// The number of a database.
+/// Parses a database number.
 ///
 /// # Errors
-/// The text of the error reply.
+/// Returns the text of the error reply unless `word` is an integer below [`DATABASES`].
 pub fn parse_database(word: &[u8]) -> Result<u8, &'static str> {
     let index = parse_integer(word).ok_or(NOT_AN_INTEGER)?;
     match u8::try_from(index) {

@@ -1,22 +1,22 @@
-//! Pure. Cursors of SCAN: where a scan goes on in the order of points, which are 128-bit numbers.
+//! Pure. SCAN cursors. A scan visits keys in the order of their 128-bit points.
 //!
-//! Clients keep a cursor as a double or as a signed number, so it has to stay below 2^53. It is
-//! [`MARK`] and the upper bits of a point; a scan therefore ends where these change.
+//! Clients store a cursor as a double or a signed integer, so it must stay below 2^53. A cursor is
+//! [`MARK`] plus the high bits of a point, so a page can only end where those bits change.
 
-/// So many upper bits of a point are in a cursor: few enough for every client, and enough that
-/// hardly any two keys share them.
+/// Number of high bits of a point stored in a cursor: few enough for every client, and enough that
+/// two keys rarely share them.
 const POINT_BITS: u32 = 40;
-/// Stands above these bits. Any other number is a cursor of an earlier release, the upper 64 bits
-/// of a point; one of 16 million of those looks like one of today.
+/// The bit that marks the current cursor format. Any other number is a cursor from an older release
+/// and holds the high 64 bits of a point. One in 16 million of those is mistaken for this format.
 const MARK: u64 = 1 << POINT_BITS;
 
-/// The cursor for a point at which to go on. It never falls with rising points, and is never 0,
-/// which is for the end.
+/// Returns the cursor that resumes a scan at `point`. Cursors never decrease as points increase,
+/// and are never 0, which marks the end of a scan.
 pub const fn cursor_at(point: u128) -> u64 {
     MARK | (point >> (u128::BITS - POINT_BITS)) as u64
 }
 
-/// The point at which a SCAN with this cursor goes on.
+/// Returns the point at which a cursor resumes the scan, or `None` if the cursor is invalid.
 pub fn parse_cursor(word: &[u8]) -> Option<u128> {
     let text = std::str::from_utf8(word).ok()?;
     let digits = text.bytes().all(|byte| byte.is_ascii_digit()).then_some(text)?;

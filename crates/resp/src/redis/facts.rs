@@ -1,4 +1,4 @@
-//! Pure. What a router or a server reports about itself to Redis clients.
+//! Pure. The state that a router or shard reports to Redis clients through INFO and CONFIG.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,74 +6,74 @@ use std::time::Duration;
 /// The shortest period over which the command rate is averaged.
 const MIN_RATE_PERIOD: Duration = Duration::from_secs(1);
 
-/// Names and values.
+/// Field names and their values.
 pub type Lines = Vec<(&'static str, String)>;
 
-/// What a server says about itself.
+/// The current statistics and settings of a router or shard.
 #[derive(Clone, Debug, Default)]
 pub struct Facts {
     /// The wall clock, in microseconds since the Unix epoch.
     pub unix_micros: u64,
-    /// The number of the process.
+    /// The process ID.
     pub process_id: u32,
-    /// The port of RESP clients.
+    /// The port on which RESP clients connect.
     pub port: u16,
-    /// For how long it has been running.
+    /// The time since the process started.
     pub uptime_seconds: u64,
-    /// Clients at present.
+    /// The number of connected clients.
     pub connected_clients: u64,
-    /// The most clients at a time.
+    /// The maximum number of concurrent clients.
     pub max_clients: u64,
-    /// Clients ever.
+    /// Connections accepted since startup.
     pub total_connections: u64,
     /// Connections that were refused because of `max_clients`.
     pub rejected_connections: u64,
     /// Clients that were disconnected because they did not read their replies.
     pub evicted_clients: u64,
-    /// Commands ever.
+    /// Commands processed since startup.
     pub total_commands: u64,
-    /// The longest value.
+    /// The maximum size of a value.
     pub max_value_bytes: u64,
-    /// When writes are brought to disk, in Redis' word for it; `None` where others keep the data.
+    /// The fsync policy, using Redis' name for it. `None` if this process stores no data.
     pub appendfsync: Option<&'static str>,
-    /// It does not serve yet.
+    /// Whether the process is still starting and does not serve yet.
     pub is_loading: bool,
-    /// The keys of each database by the last count, and how many of them expire some day.
+    /// For each database, the number of keys and of keys with a TTL, as of the last count.
     pub keyspace: BTreeMap<u8, (u64, u64)>,
-    /// Bytes of keys and values, by the same count.
+    /// The total size of keys and values, as of the last count.
     pub stored_bytes: u64,
-    /// Keys that read commands have found.
+    /// Key lookups by read commands that found the key.
     pub keyspace_hits: u64,
-    /// Keys that read commands have not found.
+    /// Key lookups by read commands that did not find the key.
     pub keyspace_misses: u64,
     /// Keys that were removed because their TTL had run out.
     pub expired_keys: u64,
-    /// Followers that keep up with their leader; of several shards, the lowest number.
+    /// The number of in-sync followers. With several shards, this is the minimum.
     pub followers: u8,
-    /// Followers that are certain to have every acknowledged write; likewise the lowest number.
+    /// The number of followers guaranteed to have every acknowledged write; also the minimum.
     pub quorum_followers: u8,
-    /// The command rate and the peak size.
+    /// Tracks the command rate and the peak data size.
     pub sampler: Sampler,
-    /// Asks the operating system about the process. Only INFO pays for the call.
+    /// Reads resource usage from the operating system. A function, so that only INFO pays for it.
     pub process_usage: Option<fn() -> Option<ProcessUsage>>,
-    /// What only this kind of server has to say, by sections of INFO.
+    /// Additional INFO fields specific to routers or shards, grouped by section.
     pub own: Vec<(&'static str, Lines)>,
 }
 
 /// The resources that a process uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessUsage {
-    /// Its resident set, in bytes.
+    /// The resident set size, in bytes.
     pub resident_bytes: u64,
-    /// The memory of the machine, in bytes.
+    /// The total system memory, in bytes.
     pub system_bytes: u64,
-    /// Processor time in user mode.
+    /// CPU time spent in user mode.
     pub user_time: Duration,
-    /// Processor time in the kernel.
+    /// CPU time spent in the kernel.
     pub system_time: Duration,
 }
 
-/// Derives figures from periodic samples, so that commands do not pay for them.
+/// Derives statistics from periodic samples, which keeps that work off the command path.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sampler {
     /// The time and the command count at the start of the current period.
@@ -83,7 +83,7 @@ pub struct Sampler {
 }
 
 impl Sampler {
-    /// Takes a sample at `now`, a time of any monotonic clock.
+    /// Takes a sample at `now`, which must come from a monotonic clock.
     pub fn record(&mut self, now: Duration, total_commands: u64, stored_bytes: u64) {
         self.peak_stored_bytes = self.peak_stored_bytes.max(stored_bytes);
         let (start, before) = *self.period_start.get_or_insert((now, total_commands));

@@ -1,14 +1,14 @@
-//! Pure. Patterns of KEYS and SCAN, as Redis reads them: `*`, `?`, `[a-c]`, `[^x]`, `\` quotes.
+//! Pure. Redis glob patterns for KEYS and SCAN: `*`, `?`, `[a-c]`, `[^x]` and `\` escapes.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
 
-/// The steps that one pattern may take over all texts: a few tenths of a second.
+/// Maximum matching steps for one pattern across all inputs, about a few tenths of a second.
 const MAX_STEPS: usize = 64 << 20;
 const TOO_EXPENSIVE: &str = "ERR the pattern takes too long to match; use a simpler one";
 
-/// A pattern; every byte string is one. Matching takes at most pattern times text steps.
+/// A glob pattern. Matching takes O(pattern length * text length) steps.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Glob {
     pattern: Bytes,
@@ -16,9 +16,9 @@ pub struct Glob {
 }
 
 impl Glob {
-    /// The pattern in these bytes.
+    /// Creates a pattern. Every byte string is a valid pattern.
     pub fn new(pattern: &[u8]) -> Self {
-        // More than two stars in a row mean what two do, wherever they stand, and take time.
+        // In any position, a run of more than two stars matches the same as two, only slower.
         let mut kept = Vec::with_capacity(pattern.len());
         for byte in pattern {
             if *byte != b'*' || !kept.ends_with(b"**") {
@@ -28,13 +28,13 @@ impl Glob {
         Self { pattern: kept.into(), steps_left: Cell::new(MAX_STEPS) }
     }
 
-    /// Whether the whole text fits.
+    /// Whether the pattern matches all of `text`.
     ///
     /// # Errors
-    /// This pattern has used up its steps. The text of the error reply.
+    /// Returns the text of the error reply once the pattern has exhausted its step limit.
     pub fn matches(&self, text: &[u8]) -> Result<bool, &'static str> {
         let (mut pattern, mut rest) = (self.pattern.as_ref(), text);
-        // Where to go on after a mismatch: behind the last star, which takes one byte more.
+        // On a mismatch, backtrack to the last star and let it consume one more byte.
         let mut retry: Option<(&[u8], &[u8])> = None;
         loop {
             // A class may be as long as the rest of the pattern.
@@ -61,7 +61,7 @@ impl Glob {
     }
 }
 
-/// What follows the first part of a pattern, if that part fits the byte.
+/// If the first element of `pattern` matches `byte`, returns the rest of the pattern.
 fn take_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     match pattern {
         [] => None,
@@ -72,8 +72,8 @@ fn take_one(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     }
 }
 
-/// What follows a class, if it holds the byte or not, as wished; one that is not closed ends with
-/// the pattern.
+/// Returns the pattern after a character class if the class accepts `byte`. The last parameter is
+/// false for a negated class. An unclosed class extends to the end of the pattern.
 fn take_class(mut class: &[u8], byte: u8, wished: bool) -> Option<&[u8]> {
     let mut holds = false;
     loop {

@@ -28,7 +28,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Persistence", "aof_rewrite_in_progress", "0"),
     ("Persistence", "aof_rewrite_scheduled", "0"),
     ("Persistence", "aof_last_bgrewrite_status", "ok"),
-    // A failed write ends the server.
+    // A failed write terminates the process.
     ("Persistence", "aof_last_write_status", "ok"),
     ("Stats", "evicted_keys", "0"),
     ("Stats", "pubsub_channels", "0"),
@@ -42,7 +42,7 @@ const CONSTANTS: &[(&str, &str, &str)] = &[
     ("Cluster", "cluster_enabled", "0"),
 ];
 
-/// The sections of INFO, in their order.
+/// The sections of INFO, in output order.
 const SECTIONS: [&str; 9] = [
     "Server",
     "Clients",
@@ -138,7 +138,7 @@ const DATABASE_NAMES: [&str; DATABASES as usize] = [
     "db13", "db14", "db15",
 ];
 
-/// As Redis writes sizes for people: `1.50K`.
+/// Formats a size in Redis' human-readable form, such as `1.50K`.
 fn in_units(bytes: u64) -> String {
     let units = [(40, 'T'), (30, 'G'), (20, 'M'), (10, 'K')];
     match units.into_iter().find(|(bits, _)| bytes >> bits > 0) {

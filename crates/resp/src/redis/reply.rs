@@ -1,4 +1,4 @@
-//! Pure. What a command answers, before it is bytes.
+//! Pure. The reply to a command, independent of the protocol version that encodes it.
 
 use std::borrow::Cow;
 
@@ -6,32 +6,32 @@ use crate::Protocol;
 use crate::encode;
 use bytes::{Bytes, BytesMut};
 
-/// One reply.
+/// A reply that has not been encoded yet.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Reply {
     /// `+OK`.
     Ok,
-    /// A simple string.
+    /// A static simple string.
     Simple(&'static str),
-    /// A simple string of somebody's choice.
+    /// A simple string built at run time, for example by a script.
     Status(Bytes),
-    /// An error line, its code first.
+    /// An error message, starting with its code.
     Error(Cow<'static, str>),
-    /// A number.
+    /// An integer.
     Integer(i64),
-    /// A string of bytes.
+    /// A bulk string.
     Bulk(Bytes),
-    /// No value.
+    /// A null value.
     Null,
-    /// No array.
+    /// A null array.
     NullArray,
-    /// Values in order.
+    /// An array.
     Array(Vec<Reply>),
-    /// Names and values.
+    /// A map, encoded as a flat array in RESP2.
     Map(Vec<(Reply, Reply)>),
-    /// Values without order.
+    /// A set, encoded as an array in RESP2.
     Set(Vec<Reply>),
-    /// A text to be read by people.
+    /// A verbatim string of human-readable text.
     Verbatim(String),
     /// A verbatim string with the three bytes that name its format, such as `mkd`.
     VerbatimAs([u8; 3], Bytes),
@@ -39,37 +39,37 @@ pub enum Reply {
     Double(Bytes),
     /// An integer of any size, as text without line breaks.
     BigNumber(Bytes),
-    /// True or false.
+    /// A boolean.
     Boolean(bool),
 }
 
 impl Reply {
-    /// A string of bytes made from a text.
+    /// Creates a bulk string from text.
     pub fn text(text: impl Into<String>) -> Self {
         Self::Bulk(Bytes::from(text.into()))
     }
 
-    /// 1 or 0.
+    /// Creates the integer reply 1 or 0.
     pub fn flag(yes: bool) -> Self {
         Self::Integer(i64::from(yes))
     }
 
-    /// A count.
+    /// Creates an integer reply, saturating at `i64::MAX`.
     pub fn count(count: usize) -> Self {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
-    /// A text for people, such as that of HELP.
+    /// Creates an array with one simple string per line, as HELP subcommands return.
     pub(crate) fn lines(text: &'static str) -> Self {
         Self::Array(text.lines().map(Self::Simple).collect())
     }
 
-    /// A value, or none.
+    /// Creates a bulk string, or a null for `None`.
     pub fn value(value: Option<Bytes>) -> Self {
         value.map_or(Self::Null, Self::Bulk)
     }
 
-    /// About as many bytes as it takes, here and on its way.
+    /// The approximate size of the reply in bytes, both in memory and encoded.
     pub fn n_bytes(&self) -> usize {
         let n_held = match self {
             Self::Bulk(text)
@@ -88,7 +88,7 @@ impl Reply {
         size_of::<Self>() + n_held
     }
 
-    /// Writes it in the form of the protocol.
+    /// Appends the reply to `out`, encoded for `protocol`.
     pub fn encode(&self, out: &mut BytesMut, protocol: Protocol) {
         match self {
             Self::Ok => encode::ok(out),

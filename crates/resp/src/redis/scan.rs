@@ -1,30 +1,30 @@
-//! Pure. The options of SCAN.
+//! Pure. Parses and applies the MATCH, COUNT and TYPE options of SCAN.
 
 use crate::{Command, is_keyword};
 
 use super::{Glob, NOT_AN_INTEGER, SYNTAX_ERROR, parse_integer};
 
-/// How many keys SCAN looks at where the client does not say.
+/// The number of keys that SCAN examines without a COUNT option.
 const DEFAULT_COUNT: usize = 10;
 
-/// Which keys SCAN returns.
+/// The filters that select which keys SCAN returns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ScanOptions {
-    /// They fit this pattern.
+    /// The pattern that keys must match.
     pub pattern: Option<Glob>,
-    /// Their values are of this type, as TYPE calls it.
+    /// The type that values must have, as named by TYPE.
     pub kind: Option<&'static str>,
 }
 
-/// The types of values. None is of [`NO_TYPE`].
+/// The supported value types. Any other name maps to [`NO_TYPE`], which matches no key.
 const TYPES: [&str; 2] = ["string", "hash"];
 const NO_TYPE: &str = "other";
 
 impl ScanOptions {
-    /// Whether the key is to be returned, with a value of that type.
+    /// Whether a key whose value has the type `kind` passes the filters.
     ///
     /// # Errors
-    /// As [`Glob::matches`].
+    /// Fails if [`Glob::matches`] does.
     pub fn fit(&self, key: &[u8], kind: &str) -> Result<bool, &'static str> {
         if self.kind.is_some_and(|wanted| wanted != kind) {
             return Ok(false);
@@ -32,10 +32,10 @@ impl ScanOptions {
         self.pattern.as_ref().map_or(Ok(true), |pattern| pattern.matches(key))
     }
 
-    /// Reads `[MATCH p] [COUNT n] [TYPE t]` from a word on; gives the count too.
+    /// Parses `[MATCH p] [COUNT n] [TYPE t]` from argument `first` into the filters and the count.
     ///
     /// # Errors
-    /// The text of the error reply.
+    /// Returns the text of the error reply if an option is invalid.
     pub fn parse(command: &Command, first: usize) -> Result<(Self, usize), &'static str> {
         let (mut options, mut count) = (Self::default(), DEFAULT_COUNT);
         let mut words = command.args().skip(first);
@@ -56,10 +56,10 @@ impl ScanOptions {
     }
 }
 
-/// How many keys to look at, 1 at least.
+/// Parses the value of a COUNT option.
 ///
 /// # Errors
-/// The text of the error reply.
+/// Returns the text of the error reply unless `word` is a positive integer.
 pub fn parse_count(word: &[u8]) -> Result<usize, &'static str> {
     let count = parse_integer(word).ok_or(NOT_AN_INTEGER)?;
     usize::try_from(count).ok().filter(|count| *count > 0).ok_or(SYNTAX_ERROR)

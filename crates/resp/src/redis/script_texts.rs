@@ -1,4 +1,4 @@
-//! Pure. The texts of scripts, by their SHA-1: what makes EVAL out of EVALSHA.
+//! Pure. The script cache, which rewrites EVALSHA as EVAL and implements the SCRIPT command.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -9,11 +9,11 @@ use super::{Outcome, Reply};
 use crate::commands::{CommandSpec, arity_error, lookup, unknown_subcommand_error};
 use crate::{Command, is_keyword};
 
-/// The most bytes of them; the oldest ones go.
+/// Maximum total size of the cached scripts. The oldest are evicted first.
 const MAX_KEPT_BYTES: usize = 16 << 20;
-/// Longer ones run nowhere.
+/// Longer scripts are not shared, because the interpreter rejects them anyway.
 const MAX_TOLD_BYTES: usize = 64 << 10;
-/// The most bytes of scripts in one transaction, which may name a long one often.
+/// Maximum size of a transaction's scripts after expansion. It may invoke a long script many times.
 const MAX_BYTES_IN_TRANSACTION: usize = 32 << 20;
 
 const HELP: &str = "\
@@ -32,22 +32,24 @@ type Sha = [u8; 20];
 #[derive(Clone, Debug)]
 struct Text {
     text: Bytes,
-    /// Whether others were told of it.
+    /// Whether the script has already been returned for sharing with other processes.
     is_told: bool,
 }
 
-/// See the module.
+/// A bounded cache of script sources, keyed by their SHA-1.
 #[derive(Clone, Debug, Default)]
 pub struct ScriptTexts {
     texts: HashMap<Sha, Text>,
-    /// The oldest first.
+    /// Insertion order, oldest first.
     order: VecDeque<Sha>,
     n_bytes: usize,
 }
 
 impl ScriptTexts {
-    /// Remembers the script of an EVAL. An EVALSHA becomes the EVAL of the same script, where that
-    /// is known. One that is used again is given too, if nobody was told of it: many are sent once.
+    /// Caches the script of an EVAL, or rewrites an EVALSHA as EVAL if its script is cached.
+    ///
+    /// Also returns the script if it should now be shared with other processes. That happens on its
+    /// second use, because many scripts are only ever sent once.
     pub fn resolve(&mut self, command: Command) -> (Command, Option<Bytes>) {
         let Some(word) = command.arg(1) else { return (command, None) };
         let name = match command.name() {
@@ -66,19 +68,19 @@ impl ScriptTexts {
         (Command::new(&words.collect::<Vec<_>>()), self.tell(sha))
     }
 
-    /// A script that others are to be told of.
+    /// Marks a cached script as shared, and returns it if it had not been shared before.
     fn tell(&mut self, sha: Sha) -> Option<Bytes> {
         let known = self.texts.get_mut(&sha)?;
         let was_told = std::mem::replace(&mut known.is_told, true);
         (!was_told && known.text.len() <= MAX_TOLD_BYTES).then(|| known.text.clone())
     }
 
-    /// Whoever was told may have forgotten.
+    /// Marks all scripts as not shared, because the recipients may have lost them.
     pub fn tell_again(&mut self) {
         self.texts.values_mut().for_each(|known| known.is_told = false);
     }
 
-    /// The names in an EVALSHA or a SCRIPT EXISTS of scripts that are not known, in lower case.
+    /// The lower-case digests in an EVALSHA or SCRIPT EXISTS command that are not in the cache.
     pub fn unknown(&self, command: &Command) -> impl Iterator<Item = String> {
         let names = match command.name() {
             name if is_keyword(name, "EVALSHA") || is_keyword(name, "EVALSHA_RO") => 1..2,
@@ -92,10 +94,10 @@ impl ScriptTexts {
         })
     }
 
-    /// The same for each script of a transaction.
+    /// Applies [`Self::resolve`] to each script in a transaction, and returns the scripts to share.
     ///
     /// # Errors
-    /// The text of the error reply: they are too long together.
+    /// Returns the text of the error reply if the expanded scripts are too large in total.
     pub fn resolve_all(&mut self, commands: &mut [Command]) -> Result<Vec<Bytes>, &'static str> {
         let is_script =
             |command: &&mut Command| lookup(command.name()).is_some_and(CommandSpec::is_script);
@@ -107,7 +109,7 @@ impl ScriptTexts {
             n_bytes += command.raw().len();
             if n_bytes > MAX_BYTES_IN_TRANSACTION {
                 return Err(
-                    "ERR the scripts of the transaction are too long together; nothing was \
+                    "ERR the scripts in the transaction are too large in total; nothing was \
                             applied; send fewer of them at a time",
                 );
             }
@@ -115,7 +117,7 @@ impl ScriptTexts {
         Ok(news)
     }
 
-    /// Remembers a script.
+    /// Adds a script to the cache.
     pub fn keep(&mut self, text: &[u8]) {
         self.keep_as(Sha1::digest(text).into(), text);
     }
@@ -134,7 +136,7 @@ impl ScriptTexts {
         self.texts.insert(sha, Text { text: Bytes::copy_from_slice(text), is_told: false });
     }
 
-    /// Answers a SCRIPT. `check` says what is wrong with a text.
+    /// Executes a SCRIPT command. `check` validates the source for SCRIPT LOAD.
     pub fn answer(
         &mut self,
         command: &Command,
@@ -173,7 +175,7 @@ impl ScriptTexts {
     }
 }
 
-/// 40 hexadecimal digits, in any case.
+/// Parses 40 hexadecimal digits, ignoring case.
 fn parse_sha(word: &[u8]) -> Option<Sha> {
     let mut sha = Sha::default();
     let is_one = word.len() == 2 * sha.len() && word.iter().all(u8::is_ascii_hexdigit);
@@ -184,7 +186,7 @@ fn parse_sha(word: &[u8]) -> Option<Sha> {
     Some(sha)
 }
 
-/// The name of a script: its SHA-1 in 40 hexadecimal digits.
+/// Returns the SHA-1 that identifies a script, as 40 hexadecimal digits.
 pub fn script_name(text: &[u8]) -> String {
     Sha1::digest(text).iter().map(|byte| format!("{byte:02x}")).collect()
 }

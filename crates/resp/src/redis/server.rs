@@ -1,4 +1,4 @@
-//! Pure. Commands about the server: INFO, CONFIG, COMMAND, TIME, ROLE, WAIT.
+//! Pure. The server commands: INFO, CONFIG, COMMAND, ACL, MODULE, TIME, ROLE and WAIT.
 
 use crate::Command;
 use crate::commands::{
@@ -12,10 +12,10 @@ use super::{
     DATABASES, Glob, MAX_SLOW_COMMANDS, NOT_AN_INTEGER, Outcome, Reply, SLOW, parse_integer,
 };
 
-/// The longest CONFIG GET: each of its patterns is matched against every setting.
+/// Maximum size of a CONFIG GET command, since each pattern is matched against every setting.
 const MAX_CONFIG_GET_BYTES: usize = 16 << 10;
 
-/// Answers a command of kind `Server`.
+/// Executes a command of kind `Server`.
 pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome {
     match id {
         Id::Info => Ok(info(command, facts)),
@@ -29,11 +29,11 @@ pub fn answer_about_server(id: Id, command: &Command, facts: &Facts) -> Outcome 
             let parts = [facts.unix_micros / 1_000_000, facts.unix_micros % 1_000_000];
             Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec()))
         }
-        other => Err(format!("ERR {other:?} is not a command on servers").into()),
+        other => Err(format!("ERR {other:?} is not a server command").into()),
     }
 }
 
-/// Answers the one subcommand that there is, beside HELP.
+/// Handles a command that has a single subcommand besides HELP.
 fn only(command: &Command, subcommand: &str, reply: Reply) -> Outcome {
     let name = String::from_utf8_lossy(command.name()).to_ascii_lowercase();
     let is_known = command.arg_is(1, subcommand);
@@ -49,9 +49,9 @@ fn only(command: &Command, subcommand: &str, reply: Reply) -> Outcome {
     }
 }
 
-/// A write is acknowledged only when a quorum has it, and replies keep their order. So the client
-/// sees this reply only after the count holds for all its earlier writes. No more than a quorum is
-/// ever promised, so waiting longer would not raise the count.
+/// Replies immediately. A write is acknowledged only after a quorum has it, and replies stay in
+/// order, so the count holds for all earlier writes by the time the client sees it. Nothing beyond
+/// a quorum is ever guaranteed, so waiting would not raise the count.
 fn wait(command: &Command, facts: &Facts) -> Outcome {
     let integer = |place| command.arg(place).and_then(parse_integer);
     integer(1).ok_or(NOT_AN_INTEGER)?;
@@ -83,7 +83,8 @@ fn config(command: &Command, facts: &Facts) -> Outcome {
         }
         (b"resetstat", 2) => Ok(Reply::Ok),
         (b"set" | b"rewrite", _) => {
-            Err("ERR the configuration is fixed; start the server with other options".into())
+            Err("ERR the configuration is fixed; restart with different options to change it"
+                .into())
         }
         (b"get" | b"resetstat", words) => {
             let name = if words == 2 { "config|get" } else { "config|resetstat" };
@@ -93,7 +94,7 @@ fn config(command: &Command, facts: &Facts) -> Outcome {
     }
 }
 
-/// In the order of their names.
+/// The settings that CONFIG GET reports, sorted by name.
 fn settings(facts: &Facts) -> Lines {
     let fsync = facts.appendfsync.map(|word| ("appendfsync", word.to_owned()));
     let others = [
@@ -112,7 +113,7 @@ fn settings(facts: &Facts) -> Lines {
     fsync.into_iter().chain(others).collect()
 }
 
-/// What nodes and routers say to each other is nobody else's.
+/// Internal commands between routers and shards are hidden from clients.
 fn is_public(spec: &CommandSpec) -> bool {
     spec.kind != Kind::Node
 }
@@ -157,7 +158,7 @@ fn keys_of(command: &Command) -> Outcome {
     Ok(Reply::Array(keys))
 }
 
-/// The ten elements of COMMAND INFO.
+/// Builds the ten-element COMMAND INFO entry for a command.
 fn describe(spec: &CommandSpec) -> Reply {
     let flags: &[&'static str] = match spec.kind {
         Kind::Read => &["readonly", "fast"],

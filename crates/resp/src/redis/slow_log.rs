@@ -1,4 +1,4 @@
-//! Pure. SLOWLOG: the latest commands that took long.
+//! Pure. The slow log, and the SLOWLOG command that reads it.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -9,54 +9,54 @@ use super::{Outcome, Reply, parse_integer};
 use crate::Command;
 use crate::commands::{arity_error, unknown_subcommand_error};
 
-/// From so long on a command is slow, unless Redis is told otherwise.
+/// Commands that take at least this long are logged. Matches Redis' default.
 pub const SLOW: Duration = Duration::from_millis(10);
-/// So many are kept.
+/// Maximum number of entries in the slow log.
 pub const MAX_SLOW_COMMANDS: usize = 128;
-/// So much of a command is kept: words, and bytes of each.
+/// Limits on the number of arguments stored per entry, and on the size of each.
 const MAX_WORDS: usize = 32;
 const MAX_WORD_BYTES: usize = 128;
-/// How many SLOWLOG GET tells without a count.
+/// The number of entries that SLOWLOG GET returns without a count.
 const TOLD: usize = 10;
 
 const HELP: &str = "\
 SLOWLOG <subcommand> [<arg> [value] [opt] ...]. Subcommands are:
 GET [<count>]
-    Return the latest commands that took 10 ms or more until they were answered (default: 10, -1
+    Return the most recent commands that took 10 ms or more to complete (default: 10, -1
     means all).
 LEN
-    Return how many there are.
+    Return the number of entries in the slow log.
 RESET
-    Forget them.
+    Clear the slow log.
 HELP
     Print this help.";
 
-/// The latest commands that took long, each with its number.
+/// The most recent slow commands, each with a sequence number.
 #[derive(Debug, Default)]
 pub struct SlowLog {
     latest: VecDeque<(u64, SlowCommand)>,
     next: u64,
 }
 
-/// One of them, or the part of one that went to one server.
+/// A slow command, or the part of a split command that went to one shard.
 #[derive(Clone, Debug)]
 pub struct SlowCommand {
-    /// The number of the client's connection, and that of its command.
+    /// The connection ID, and the command's sequence number on that connection.
     pub id: (u64, u64),
-    /// The Unix time at its end.
+    /// When the command finished, as time since the Unix epoch.
     pub ended: Duration,
-    /// How long it took.
+    /// How long the command took.
     pub took: Duration,
-    /// As it was sent.
+    /// The command as the client sent it.
     pub command: Command,
-    /// Who sent it.
+    /// The client's address.
     pub client: String,
-    /// The name that the client gave itself.
+    /// The name that the client set.
     pub client_name: Bytes,
 }
 
 impl SlowLog {
-    /// Keeps a command, of a long one the beginning. Parts of one command count together.
+    /// Records a command, truncating long ones. Parts of a split command merge into one entry.
     pub fn note(&mut self, slow: SlowCommand) {
         if let Some((_, known)) = self.latest.iter_mut().find(|(_, known)| known.id == slow.id) {
             let began = known.ended.saturating_sub(known.took);
@@ -69,7 +69,7 @@ impl SlowLog {
         self.next += 1;
     }
 
-    /// Answers a SLOWLOG.
+    /// Executes a SLOWLOG command.
     pub fn answer(&mut self, command: &Command) -> Outcome {
         let subcommand = command.arg(1).unwrap_or_default().to_ascii_lowercase();
         match (subcommand.as_slice(), command.len()) {
@@ -113,7 +113,7 @@ fn describe((number, slow): &(u64, SlowCommand)) -> Reply {
     ])
 }
 
-/// As Redis shortens: what is left out is counted.
+/// Truncates a command as Redis does, noting how many arguments and bytes were omitted.
 fn shortened(command: &Command) -> Command {
     let n_shown = if command.len() > MAX_WORDS { MAX_WORDS - 1 } else { MAX_WORDS };
     let mut words: Vec<Vec<u8>> = command
@@ -137,7 +137,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_latest_are_told_as_redis_does() {
+    fn recent_slow_commands_are_reported_as_in_redis() {
         let mut log = SlowLog::default();
         let mut n_commands = 0;
         let mut note = |words: &[&str]| {
@@ -159,7 +159,7 @@ mod tests {
             log.answer(&command).unwrap_or_else(Reply::Error)
         };
         assert_eq!(ask("SLOWLOG LEN"), Reply::Integer(128));
-        let Reply::Array(latest) = ask("slowlog get 2") else { panic!("no array") };
+        let Reply::Array(latest) = ask("slowlog get 2") else { panic!("expected an array") };
         let text = format!("{latest:?}");
         for part in ["201", "12345", "(9 more arguments)", "1.2.3.4:5", "(2 more bytes)", "200"] {
             assert!(text.contains(part), "{part}: {text}");
@@ -172,7 +172,7 @@ mod tests {
         let (_, latest) = log.latest.front().cloned().unwrap();
         log.note(SlowCommand { ended: Duration::from_secs(8), ..latest });
         let latest = format!("{:?}", log.answer(&Command::new(&["SLOWLOG", "GET", "1"])));
-        assert!(latest.contains("1012345"), "its parts took a second more: {latest}");
+        assert!(latest.contains("1012345"), "the second part adds one second: {latest}");
         let mut ask = |line: &str| {
             let command = Command::new(&line.split(' ').collect::<Vec<_>>());
             log.answer(&command).unwrap_or_else(Reply::Error)

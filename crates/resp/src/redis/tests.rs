@@ -8,7 +8,7 @@ use bytes::BytesMut;
 use crate::redis::Reply;
 use crate::{Command, CommandDecoder, Decoded, Limits, Protocol};
 
-/// A command as it is typed.
+/// Parses an inline command.
 fn command(line: &str) -> Command {
     let mut bytes = BytesMut::from(format!("{line}\r\n").as_bytes());
     match CommandDecoder::new(Limits::default()).decode(&mut bytes) {
@@ -17,7 +17,7 @@ fn command(line: &str) -> Command {
     }
 }
 
-/// A reply as it is sent, in one line.
+/// Encodes a reply on one line, with spaces in place of CRLF.
 fn sent(reply: &Reply, protocol: Protocol) -> String {
     let mut out = BytesMut::new();
     reply.encode(&mut out, protocol);

@@ -1,5 +1,4 @@
-//! Pure. Transactions as clients put them together: the keys that one watches, and what it queues
-//! between MULTI and EXEC.
+//! Pure. A connection's transaction state: watched keys, and commands queued since MULTI.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -10,53 +9,51 @@ use super::Reply;
 use crate::Command;
 use crate::commands::{CommandSpec, Id, Kind};
 
-/// The most commands of a transaction: they run as one, and all others wait that long.
+/// Maximum number of commands in a transaction. They run atomically and block all other commands.
 const MAX_QUEUED_COMMANDS: usize = 50_000;
-/// The most bytes of them: they go to a server as one command.
+/// Maximum total size of the queued commands, which are sent to the shard as a single command.
 const MAX_QUEUED_BYTES: usize = 32 << 20;
-/// The most keys that a client watches.
+/// Maximum number of keys that one client can watch.
 const MAX_WATCHED_KEYS: usize = 4_096;
 
-/// A key, and the version that it had when the client began to watch it. For a missing key the
-/// server gives a negative token instead.
+/// A watched key and its version at the time of WATCH.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watched {
     /// The key.
     pub key: Bytes,
-    /// Its version.
+    /// The key's version. For a missing key, the shard returns a negative token instead.
     pub version: i64,
 }
 
-/// What a client has said of a transaction; what EXEC carries out.
+/// The watched keys and queued commands that EXEC submits.
 #[derive(Clone, Debug, Default)]
 pub struct Transaction {
-    /// Unless each of these has its version still, nothing is carried out.
+    /// The transaction runs only if all of these keys still have the recorded version.
     pub watched: Vec<Watched>,
-    /// In order.
+    /// The queued commands, in order.
     pub commands: Vec<Command>,
     pub(super) state: State,
     n_bytes: usize,
 }
 
-/// How far a client is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum State {
-    /// There was no MULTI, or its end.
+    /// Not inside MULTI.
     #[default]
     None,
-    /// Commands are queued.
+    /// Inside MULTI, queueing commands.
     Queueing,
-    /// So they are, but one was refused: EXEC will do nothing.
+    /// Inside MULTI, but a command was rejected, so EXEC will fail.
     Broken,
 }
 
 impl Transaction {
-    /// One with these keys and commands.
+    /// Creates a transaction from watched keys and commands.
     pub fn new(watched: Vec<Watched>, commands: Vec<Command>) -> Self {
         Self { watched, commands, ..Self::default() }
     }
 
-    /// Memory of what is watched and queued.
+    /// The size of the keys and commands that the session has added, in bytes.
     pub const fn n_bytes(&self) -> usize {
         self.n_bytes
     }
@@ -81,14 +78,14 @@ impl Transaction {
         self.n_bytes -= self.watched.drain(..).map(|watched| watched.key.len()).sum::<usize>();
     }
 
-    /// A command was refused: of what is queued, nothing will be carried out.
+    /// Aborts the open transaction, if any, because a command was rejected.
     pub(super) fn refuse(&mut self) {
         if self.state != State::None {
             *self = Self { state: State::Broken, ..Self::default() };
         }
     }
 
-    /// The answer to an EXEC that carries out nothing.
+    /// Returns the error for an EXEC without a valid transaction, and discards an aborted one.
     pub(super) fn refuse_exec(&mut self) -> &'static str {
         if self.state == State::None {
             return "ERR EXEC without MULTI";
@@ -97,19 +94,19 @@ impl Transaction {
         "EXECABORT Transaction discarded because of previous errors."
     }
 
-    /// The versions that keys have now. That of an earlier WATCH of the same key counts on.
+    /// Records the current versions of keys. A key that is already watched keeps its first version.
     pub(super) fn watch(
         &mut self,
         versions: impl IntoIterator<Item = Watched>,
     ) -> Result<(), &'static str> {
         let mut seen = BTreeSet::new();
         for Watched { key, version } in versions {
-            // The set keeps a command that repeats a key from searching the list again and again.
+            // The set avoids repeated linear searches if the command names a key many times.
             if !seen.insert(key.clone()) || self.watched.iter().any(|watched| watched.key == key) {
                 continue;
             }
             if self.watched.len() >= MAX_WATCHED_KEYS {
-                return Err("ERR too many keys are watched; UNWATCH forgets them");
+                return Err("ERR too many keys are watched; send UNWATCH first");
             }
             self.n_bytes += key.len();
             self.watched.push(Watched { key: Bytes::copy_from_slice(&key), version });
@@ -117,8 +114,9 @@ impl Transaction {
         Ok(())
     }
 
-    /// Takes a command between MULTI and EXEC. `None` where it is answered as ever: it ends the
-    /// transaction, or is refused, and that breaks it.
+    /// Queues a command between MULTI and EXEC, and returns the reply. Returns `None` if the caller
+    /// should handle it normally: either it is never queued, like EXEC, or it is unknown or has the
+    /// wrong arity, which aborts the transaction.
     pub(super) fn queue(&mut self, spec: Option<&CommandSpec>, command: &Command) -> Option<Reply> {
         let spec = spec.filter(|spec| spec.takes(command.len()));
         if spec.is_some_and(|spec| spec.id == Id::Watch) {
@@ -136,10 +134,10 @@ impl Transaction {
             Some(spec) if let Err(error) = spec.check_keys(command) => error.into(),
             Some(_) if self.state == State::Broken => return Some(Reply::Simple("QUEUED")),
             Some(_) if self.commands.len() >= MAX_QUEUED_COMMANDS => {
-                format!("ERR a transaction has at most {MAX_QUEUED_COMMANDS} commands").into()
+                format!("ERR a transaction is limited to {MAX_QUEUED_COMMANDS} commands").into()
             }
             Some(_) if self.n_bytes + command.raw().len() > MAX_QUEUED_BYTES => {
-                format!("ERR a transaction has at most {MAX_QUEUED_BYTES} bytes").into()
+                format!("ERR a transaction is limited to {MAX_QUEUED_BYTES} bytes").into()
             }
             Some(_) => {
                 self.n_bytes += command.raw().len();
@@ -156,7 +154,7 @@ const fn is_answered_at_once(id: Id) -> bool {
     matches!(id, Id::Multi | Id::Exec | Id::Discard | Id::Quit | Id::Reset)
 }
 
-/// Whether a transaction may have this command: one on keys, or one whose answer is in itself.
+/// Whether a command is allowed in a transaction: it accesses keys, or needs no state to reply.
 pub fn may_be_queued(spec: &CommandSpec) -> bool {
     let is_keyed = matches!(spec.kind, Kind::Read | Kind::Write) && spec.id != Id::Watch;
     is_keyed || matches!(spec.id, Id::Ping | Id::Echo | Id::Unwatch)

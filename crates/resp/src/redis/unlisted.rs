@@ -1,24 +1,24 @@
-//! Pure. Commands that are not in the table: unknown ones, and lines of HTTP.
+//! Pure. Handles input that is not in the command table: unknown commands and HTTP requests.
 
 use crate::Command;
 use crate::commands::unknown_command_error;
 
 use super::{Reply, Session};
 
-const HTTP: &str = "ERR this port speaks the protocol of Redis, not HTTP; the connection is closed";
+const HTTP: &str = "ERR this port speaks the Redis protocol, not HTTP; closing the connection";
 
-/// What comes of a command that is not in the table.
+/// How to respond to a command that is not in the table.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Unlisted {
-    /// This reply.
+    /// Send this reply.
     Answer(Reply),
-    /// This reply, and then the connection ends, without a look at what else was sent: a web page
-    /// may have made a browser send it.
+    /// Send this reply and close the connection without reading further input, because a malicious
+    /// web page may have made a browser send it.
     Close(Reply),
 }
 
 impl Session {
-    /// Answers a command that is not in the table.
+    /// Decides how to respond to a command that is not in the table.
     pub fn answer_unlisted(&self, command: &Command) -> Unlisted {
         if command.name_is("POST") || command.name_is("HOST:") {
             return Unlisted::Close(Reply::Error(HTTP.into()));

@@ -1,21 +1,19 @@
-//! Behaviour of [`CommandDecoder`]. That any bytes in any pieces come to the same is for
-//! `testing/fuzz`.
+//! Tests for [`CommandDecoder`]. Arbitrary input in arbitrary chunks is covered by `testing/fuzz`.
 
 use bytes::{Bytes, BytesMut};
 
 use super::pieces::{self, SMALL};
 use crate::{Command, CommandDecoder, Decoded, Limits, ProtocolError, Refusal, encode};
 
-/// What the decoder makes of a stream: its commands, and the error that ends it.
+/// The commands decoded from a stream, and the error that ended it, if any.
 type Outcome = (Vec<Decoded>, Option<ProtocolError>);
 
-/// Decodes `pieces` as they arrive one after the other.
 fn decode_pieces<'a>(limits: Limits, pieces: impl IntoIterator<Item = &'a [u8]>) -> Outcome {
     let mut decoder = CommandDecoder::new(limits);
     pieces::decode(|buffer| decoder.decode(buffer), pieces)
 }
 
-/// Decodes `stream` whole, and checks that byte by byte it comes to the same.
+/// Decodes `stream` at once, and checks that decoding it byte by byte gives the same result.
 fn decode_all(limits: Limits, stream: &[u8]) -> Outcome {
     let whole = decode_pieces(limits, [stream]);
     assert_eq!(decode_pieces(limits, stream.chunks(1)), whole, "byte by byte");
@@ -55,7 +53,7 @@ fn arrays_of_bulk_strings() {
 }
 
 #[test]
-fn empty_requests_are_passed_over() {
+fn empty_requests_are_skipped() {
     check(b"\r\n\n*0\r\n*-1\r\n*-10\r\n   \r\nPING\r\n", &[&[b"PING"]]);
 }
 
@@ -100,7 +98,7 @@ fn malformed_frames() {
 }
 
 #[test]
-fn limits_at_the_bound_and_one_past_it() {
+fn limits_are_exact() {
     let at_bound = b"*4\r\n$1\r\na\r\n$1\r\nb\r\n$1\r\nc\r\n$10\r\n0123456789\r\n";
     let expected = command(&[b"a", b"b", b"c", b"0123456789"]);
     assert_eq!(decode_all(SMALL, at_bound), (vec![expected], None));
@@ -155,7 +153,7 @@ fn a_refused_command_is_dropped_as_it_arrives() {
 }
 
 #[test]
-fn announced_sizes_reserve_nothing() {
+fn declared_sizes_do_not_allocate() {
     for stream in [&b"*2147483647\r\n"[..], b"*1048576\r\n", b"*1\r\n$16777216\r\n"] {
         let mut decoder = CommandDecoder::new(Limits::default());
         let mut buffer = BytesMut::from(stream);
@@ -186,10 +184,10 @@ fn arguments_are_slices_of_the_buffer() {
     let (start, length) = (buffer.as_ptr().addr(), buffer.len());
     let mut decoder = CommandDecoder::new(Limits::default());
     let Ok(Some(Decoded::Command(first))) = decoder.decode(&mut buffer) else {
-        panic!("no command");
+        panic!("expected a command");
     };
     let Ok(Some(Decoded::Command(second))) = decoder.decode(&mut buffer) else {
-        panic!("no command");
+        panic!("expected a command");
     };
     assert_eq!([first.raw().as_ref(), second.raw()].concat(), received);
     assert_eq!((first.len(), first.args().len(), second.len()), (40, 40, 1));
@@ -203,7 +201,7 @@ fn arguments_are_slices_of_the_buffer() {
 }
 
 #[test]
-fn only_a_serialized_value_may_be_a_little_over_the_limit() {
+fn only_a_serialized_value_may_slightly_exceed_the_limit() {
     let is_taken = |name: &str, n_bytes: usize| {
         let command = crate::Command::new(&[name, "key", "0", &"x".repeat(n_bytes)]);
         let mut decoder = crate::CommandDecoder::new(Limits::for_values(100));

@@ -1,10 +1,10 @@
-//! Behaviour of [`read_line`].
+//! Tests for [`read_line`].
 
 use proptest::prelude::*;
 
 use crate::number::{NumberLine, parse_integer, read_line};
 
-/// A line is invalid, or stays partial until all of it is there.
+/// Checks the result for `text` and, if it is valid, that every truncated line is partial.
 fn check(text: &str, expected: NumberLine) {
     let line = format!("{text}\r\n");
     assert_eq!(read_line(line.as_bytes()), expected, "{text}");

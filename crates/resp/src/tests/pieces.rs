@@ -1,4 +1,4 @@
-//! What the tests of both decoders share: small limits, and a stream in pieces.
+//! Shared by the tests of both decoders: small limits, and a driver that feeds input in chunks.
 
 use bytes::BytesMut;
 
@@ -13,7 +13,7 @@ pub(super) const SMALL: Limits = Limits {
     max_reply_bytes: 64,
 };
 
-/// Decodes `pieces` as they arrive one after the other: the items, and the error that ends them.
+/// Feeds the chunks to a decoder in order. Returns the decoded items and the first error, if any.
 pub(super) fn decode<'a, T>(
     mut decode: impl FnMut(&mut BytesMut) -> Result<Option<T>, ProtocolError>,
     pieces: impl IntoIterator<Item = &'a [u8]>,
@@ -30,7 +30,7 @@ where
                 Ok(Some(item)) => items.push(item),
                 Ok(None) => break,
                 Err(error) => {
-                    assert_eq!(decode(&mut buffer), Err(error), "an error stays");
+                    assert_eq!(decode(&mut buffer), Err(error), "errors are sticky");
                     return (items, Some(error));
                 }
             }

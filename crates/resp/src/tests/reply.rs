@@ -1,5 +1,4 @@
-//! Behaviour of [`ReplyDecoder`]. That any bytes in any pieces come to the same is for
-//! `testing/fuzz`.
+//! Tests for [`ReplyDecoder`]. Arbitrary input in arbitrary chunks is covered by `testing/fuzz`.
 
 use bytes::{Bytes, BytesMut};
 
@@ -19,7 +18,7 @@ fn decode_all(limits: Limits, stream: &[u8]) -> Outcome {
     whole
 }
 
-/// Each of `replies` is one reply, alone and after the others.
+/// Checks that the concatenation of `replies` decodes into the same replies.
 fn check(replies: &[&[u8]]) {
     let (decoded, error) = decode_all(Limits::default(), &replies.concat());
     assert_eq!(error, None);
@@ -70,12 +69,12 @@ fn malformed_replies() {
 }
 
 #[test]
-fn limits_at_the_bound_and_one_past_it() {
+fn limits_are_exact() {
     let nested = |depth| [b"*1\r\n".repeat(depth), b":1\r\n".to_vec()].concat();
     assert_eq!(decode_all(SMALL, &nested(4)), (vec![nested(4).into()], None));
     check_error(&nested(5), "too deeply nested reply");
 
-    let too_large = "too long a reply";
+    let too_large = "oversized reply";
     let line = |length: usize| [b"+", &vec![b'a'; length - 3][..], b"\r\n"].concat();
     assert_eq!(decode_all(SMALL, &line(64)), (vec![line(64).into()], None));
     check_error(&line(65), too_large);
@@ -88,7 +87,7 @@ fn limits_at_the_bound_and_one_past_it() {
 }
 
 #[test]
-fn announced_sizes_reserve_nothing() {
+fn declared_sizes_do_not_allocate() {
     for stream in
         [&b"*9223372036854775807\r\n"[..], b"%4611686018427387903\r\n", b"$9223372036854775807\r\n"]
     {

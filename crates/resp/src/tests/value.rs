@@ -1,4 +1,4 @@
-//! Behaviour of [`Value`] and of the encoders.
+//! Tests for [`Value`] and the encoders.
 
 use bytes::{Bytes, BytesMut};
 
@@ -55,7 +55,7 @@ fn parsing_takes_exactly_one_reply() {
 }
 
 #[test]
-fn parsing_goes_as_deep_as_the_decoder() {
+fn parsing_has_the_same_depth_limit_as_the_decoder() {
     let nested = |depth| [b"*1\r\n".repeat(depth), b"_\r\n".to_vec()].concat();
     let limit = Limits::default().max_reply_depth;
     assert!(parse(&nested(limit)).is_ok());

@@ -17,7 +17,7 @@ fn ownerships() -> impl Strategy<Value = RangeMap<String>> {
 
 proptest! {
     #[test]
-    fn moves_are_where_the_owners_differ(from in ownerships(), to in ownerships()) {
+    fn moves_cover_exactly_the_points_that_change_owner(from in ownerships(), to in ownerships()) {
         let moves = diff(&from, &to);
         for point in (0..40).map(Point) {
             let found: Vec<_> = moves.iter().filter(|one| one.ranges.contains(point)).collect();

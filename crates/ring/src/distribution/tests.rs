@@ -10,7 +10,7 @@ fn distribution(placement: Placement, keys: u64) -> Distribution {
 }
 
 #[test]
-fn five_servers_share_ten_thousand_keys() {
+fn five_shards_share_ten_thousand_keys_evenly() {
     let balanced = distribution(Placement::Balanced, 10_000);
     assert_eq!(balanced.servers.len(), 5);
     assert_eq!(balanced.servers.iter().map(|server| server.keys).sum::<u64>(), 10_000);
@@ -22,7 +22,7 @@ fn five_servers_share_ten_thousand_keys() {
 }
 
 #[test]
-fn no_keys_are_no_division_by_zero() {
+fn zero_keys_do_not_cause_a_division_by_zero() {
     let empty = distribution(Placement::Classic, 0);
     assert_eq!(empty.keys_max_over_mean, 0.0);
     let json = serde_json::to_value(&empty).unwrap();

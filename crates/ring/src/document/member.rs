@@ -1,28 +1,28 @@
-//! Pure. The servers in a ring document.
+//! Pure. The entries of a ring document: member shards and dead shards.
 
 use serde::{Deserialize, Serialize};
 
-/// One server of the ring.
+/// A shard in the ring document.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Member {
-    /// Its name, never an address.
+    /// The shard's name, which is never a network address.
     pub name: String,
-    /// Its volume's incarnation, 32 hexadecimal digits.
+    /// The incarnation of the shard's volume, as 32 hexadecimal digits.
     pub incarnation: String,
-    /// The chosen salt of each token; empty with classic placement. A digit each in JSON.
+    /// The salt of each token, stored in JSON as one digit each. Empty with classic placement.
     #[serde(default, with = "salts", skip_serializing_if = "Vec::is_empty")]
     pub salts: Vec<u8>,
 }
 
 impl Member {
-    /// Whether this is that server on that volume.
+    /// Whether this member has the given name and incarnation.
     #[must_use]
     pub fn is(&self, name: &str, incarnation: &str) -> bool {
         self.name == name && self.incarnation == incarnation
     }
 }
 
-/// Salts as a string of digits.
+/// Serializes salts as a string of digits.
 mod salts {
     use serde::{Deserialize, Deserializer, Serializer};
 
@@ -34,19 +34,19 @@ mod salts {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
         let digit = |byte: u8| byte.checked_sub(b'0').filter(|digit| *digit < crate::CANDIDATES);
         String::deserialize(from)?.bytes().map(digit).collect::<Option<_>>().ok_or_else(|| {
-            serde::de::Error::custom(format!("salts are digits below {}", crate::CANDIDATES))
+            serde::de::Error::custom(format!("salts must be digits below {}", crate::CANDIDATES))
         })
     }
 }
 
-/// A server whose volume is gone.
+/// A shard whose volume has been declared lost.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DeadServer {
-    /// Its name.
+    /// The shard's name.
     pub name: String,
-    /// Its volume's incarnation, 32 hexadecimal digits.
+    /// The incarnation of the lost volume, as 32 hexadecimal digits.
     pub incarnation: String,
-    /// Whether all that it owned has been granted anew. From then on this acceptance is used up.
+    /// Whether all of its ranges have new owners. A settled entry authorizes no further data loss.
     #[serde(default)]
     pub settled: bool,
 }

@@ -3,7 +3,7 @@ use crate::MIGRATED_PARTS;
 
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const OTHER: &str = "00000000000000000000000000000fff";
-/// A document of each format as it was first written; readers of all later versions read them.
+/// One frozen document per format version. Every later release must be able to read them.
 const FIXTURES: [(u32, &str); 3] = [
     (1, include_str!("../../fixtures/ring-document-1.json")),
     (2, include_str!("../../fixtures/ring-document-2.json")),
@@ -31,7 +31,7 @@ fn check_invalid(change: impl FnOnce(&mut RingDocument), part_of_error: &str) {
 }
 
 #[test]
-fn the_fixtures_are_read_and_written_the_same() {
+fn fixtures_round_trip_unchanged() {
     for (format, fixture) in FIXTURES {
         let document = RingDocument::from_json(fixture.as_bytes()).unwrap();
         let tag_migration = (format == 3).then_some(TagMigration { done: 17, moving: true });
@@ -47,7 +47,7 @@ fn the_fixtures_are_read_and_written_the_same() {
 }
 
 #[test]
-fn a_slot_is_split_only_where_hash_tags_do_not_count() {
+fn slots_are_split_only_without_hash_tags() {
     let new = sample(3);
     for (format, splits) in [(1, true), (2, false)] {
         let document = RingDocument { format, ..new.clone() };
@@ -57,7 +57,7 @@ fn a_slot_is_split_only_where_hash_tags_do_not_count() {
 }
 
 #[test]
-fn a_ring_gets_hash_tags_part_by_part() {
+fn hash_tag_migration_proceeds_part_by_part() {
     let new = sample(3).bootstrapped();
     assert_eq!(new.with_hash_tags().unwrap(), new);
     let old = RingDocument { format: 1, ..new.clone() };
@@ -73,7 +73,7 @@ fn a_ring_gets_hash_tags_part_by_part() {
 }
 
 #[test]
-fn a_later_format_is_named_as_such() {
+fn a_newer_format_is_reported_as_unknown() {
     let error = RingDocument::from_json(br#"{"format": 4, "all": "different"}"#).unwrap_err();
     assert_eq!(error, DocumentError::UnknownFormat(4));
     let error = RingDocument::from_json(b"{").unwrap_err();
@@ -81,7 +81,7 @@ fn a_later_format_is_named_as_such() {
 }
 
 #[test]
-fn a_document_that_is_no_ring_is_refused() {
+fn invalid_documents_are_rejected() {
     check_invalid(|document| document.format = 9, "format 9");
     check_invalid(|document| document.format = 3, "format 3 cannot have");
     let migration = Some(TagMigration::default());
@@ -90,18 +90,18 @@ fn a_document_that_is_no_ring_is_refused() {
     check_invalid(|document| (document.format, document.tag_migration) = (3, beyond), "done: 256");
     check_invalid(|document| document.cluster = "me".into(), "cluster");
     check_invalid(|document| document.epoch = 0, "epoch");
-    // There is an epoch above every one that a document may have, so that its ring can change.
+    // The limit guarantees that the epoch of a valid document can be incremented without overflow.
     check_invalid(|document| document.epoch = MAX_EPOCH + 1, "epoch");
     check_invalid(|document| document.term = MAX_EPOCH + 1, "term");
     check_invalid(|document| document.virtual_nodes = 0, "virtual nodes");
     check_invalid(|document| document.virtual_nodes = MAX_VIRTUAL_NODES + 1, "virtual nodes");
-    check_invalid(|document| document.members.clear(), "1 to 256 servers");
-    check_invalid(|document| document.members[0].name = "kv-1".into(), "kv-1 is in the ring");
+    check_invalid(|document| document.members.clear(), "1 to 256 shards");
+    check_invalid(|document| document.members[0].name = "kv-1".into(), "kv-1 is already in");
     check_invalid(|document| document.members[0].name = String::new(), "name");
-    check_invalid(|document| document.members[0].name = "a b".into(), "`a b` is not");
+    check_invalid(|document| document.members[0].name = "a b".into(), "shard name `a b`");
     check_invalid(|document| document.members[0].name = "x".repeat(254), "253 letters");
     check_invalid(|document| document.members[0].incarnation = "ABC".into(), "incarnation");
-    check_invalid(|document| document.members[0].salts.clear(), "0 salts where 10");
+    check_invalid(|document| document.members[0].salts.clear(), "10 salts, each below 8; it has 0");
     check_invalid(|document| document.members[0].salts[0] = CANDIDATES, "salts");
     check_invalid(|document| document.placement = Placement::Classic, "salts");
     let dead = DeadServer { name: "kv-1".into(), incarnation: incarnation(1), settled: false };
@@ -109,7 +109,7 @@ fn a_document_that_is_no_ring_is_refused() {
 }
 
 #[test]
-fn the_bound_of_members_is_a_bound() {
+fn the_member_limit_is_enforced() {
     let members: Vec<String> = (0..=MAX_MEMBERS).map(|number| format!("kv-{number}")).collect();
     let some = |count: usize| {
         let members = members.iter().take(count).map(|name| (&**name, CLUSTER));
@@ -125,7 +125,7 @@ fn the_bound_of_members_is_a_bound() {
 }
 
 #[test]
-fn members_come_and_go_by_epochs() {
+fn adding_and_removing_members_advances_the_epoch() {
     let document = sample(2);
     assert_eq!((document.epoch, document.phase), (1, Phase::Bootstrapping));
     assert_eq!(document.with_member_added("kv-2", CLUSTER), Err(DocumentError::Bootstrapping));
@@ -160,7 +160,7 @@ fn a_lost_volume_never_serves_again() {
 }
 
 #[test]
-fn a_server_that_is_still_leaving_comes_back_with_its_tokens() {
+fn a_shard_that_is_still_leaving_rejoins_with_its_old_tokens() {
     let members: Vec<String> = (0..5).map(|number| format!("kv-{number}")).collect();
     let members = members.iter().map(|name| (&**name, CLUSTER));
     let before =
@@ -183,7 +183,7 @@ fn a_server_that_is_still_leaving_comes_back_with_its_tokens() {
 }
 
 #[test]
-fn an_acceptance_is_used_once() {
+fn a_settled_shard_stays_dead() {
     let dead = sample(3).bootstrapped().with_dead("kv-1", &incarnation(1), None).unwrap();
     assert!(!dead.dead[0].settled);
     let settled = dead.with_dead_settled().unwrap();

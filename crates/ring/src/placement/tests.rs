@@ -28,7 +28,7 @@ fn balanced_rings_are_even_at_every_size() {
 }
 
 #[test]
-fn classic_tokens_are_those_of_the_plain_name() {
+fn classic_tokens_are_unsalted() {
     let document = ring_of("kv", 2, Placement::Classic);
     let first = document.tokens(&document.members[0]).next().unwrap();
     assert_eq!(first, crate::Point::of(b"kv-0-0").slot_start());
@@ -36,7 +36,7 @@ fn classic_tokens_are_those_of_the_plain_name() {
 }
 
 #[test]
-fn members_one_by_one_or_at_once_make_the_same_ring() {
+fn adding_members_one_by_one_or_together_gives_the_same_ring() {
     let all = ring_of("kv", 6, Placement::Balanced);
     let mut grown = ring_of("kv", 3, Placement::Balanced).bootstrapped();
     for name in ["kv-3", "kv-4", "kv-5"] {

@@ -2,7 +2,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// The ring in 17 cells: eight single points at either end and all between as one.
+/// The model divides the ring into 17 cells: eight single points at each end, and one for the rest.
 const CELLS: usize = 17;
 type Model<V> = [Option<V>; CELLS];
 
@@ -76,7 +76,7 @@ fn valued_spans() -> impl Strategy<Value = Vec<((usize, usize), u8)>> {
 
 proptest! {
     #[test]
-    fn set_algebra_is_that_of_sets(left in spans(), right in spans()) {
+    fn set_operations_match_the_model(left in spans(), right in spans()) {
         let ((a, model_a), (b, model_b)) = (set_of(&left), set_of(&right));
         check_set(&a, &model_a);
         check_set(&a.union(&b), &combine(&model_a, &model_b, |a, b| a || b));
@@ -92,7 +92,7 @@ proptest! {
     }
 
     #[test]
-    fn a_map_holds_the_last_value_given(entries in valued_spans(), removed in spans()) {
+    fn later_inserts_overwrite_earlier_ones(entries in valued_spans(), removed in spans()) {
         let (map, model) = map_of(&entries);
         check_map(&map, &model);
         let collected: RangeMap<u8> =
@@ -110,7 +110,7 @@ proptest! {
     }
 
     #[test]
-    fn of_overlapping_ranges_the_greatest_value_wins(entries in valued_spans()) {
+    fn the_greatest_value_wins_if_ranges_overlap(entries in valued_spans()) {
         let mut model: Model<u8> = [None; CELLS];
         for ((first, last), value) in &entries {
             for cell in &mut model[*first..=*last] {
@@ -133,7 +133,7 @@ proptest! {
 }
 
 #[test]
-fn json_that_is_no_map_is_refused() {
+fn json_with_invalid_ranges_is_rejected() {
     let point = |n: u128| Point(n).to_string();
     let entry = |a, b| format!(r#"{{"start":"{}","last":"{}","value":1}}"#, point(a), point(b));
     for bad in [

@@ -23,7 +23,7 @@ fn named_tokens(tokens: &[(u128, u32)]) -> Ring {
     Ring::from_tokens(names, tokens.iter().map(|(token, owner)| (Point(*token), *owner)))
 }
 
-/// By the definition: the first token strictly greater, else the first of all.
+/// Reference implementation: the first strictly greater token, wrapping around to the lowest.
 fn naive_owner(tokens: &[(u128, u32)], point: u128) -> u32 {
     let least = |after: bool| {
         tokens.iter().filter(|(token, _)| !after || *token > point).min().map(|(_, owner)| *owner)
@@ -67,7 +67,7 @@ proptest! {
     }
 
     #[test]
-    fn an_added_server_takes_its_ranges_and_nothing_else_moves(document in documents()) {
+    fn adding_a_shard_moves_only_the_ranges_it_gains(document in documents()) {
         let grown = document.with_member_added("newcomer-0", IDENTITY).unwrap();
         let before = Ring::from_document(&document).unwrap().assignment();
         let ring = Ring::from_document(&grown).unwrap();
@@ -82,7 +82,7 @@ proptest! {
     }
 
     #[test]
-    fn a_removed_server_gives_its_ranges_and_nothing_else_moves(
+    fn removing_a_shard_moves_only_the_ranges_it_owned(
         document in documents(), pick in any::<prop::sample::Index>(),
     ) {
         prop_assume!(document.members.len() > 1);
@@ -108,7 +108,7 @@ fn a_point_that_equals_a_token_belongs_to_the_next_one() {
 }
 
 #[test]
-fn of_equal_tokens_the_earlier_member_has_the_range() {
+fn the_earlier_member_owns_a_duplicate_token() {
     let both = named_tokens(&[(10, 1), (10, 0), (20, 1)]);
     assert_eq!(both.owner(Point(9)), "n0");
     let alone = named_tokens(&[(10, 1), (20, 1)]);

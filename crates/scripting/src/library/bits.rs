@@ -1,9 +1,9 @@
-//! Pure. `bit`: operations on the lower 32 bits of numbers.
+//! Pure. The `bit` library: bitwise operations on the low 32 bits of numbers.
 
 use super::{Call, Library};
 use crate::failure::Failure;
 
-/// Adding this rounds a number, and leaves its lower 32 bits at the end of the mantissa.
+/// Adding this rounds a number and leaves its low 32 bits at the end of the mantissa.
 const ROUNDER: f64 = (3_u64 << 51) as f64;
 
 pub(super) fn install(bit: &Library<'_>) -> mlua::Result<()> {

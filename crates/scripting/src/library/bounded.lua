@@ -1,5 +1,5 @@
--- A part of the prelude: replaces those C functions of Lua that could run for long, where the hook
--- cannot interrupt them. All others take time in proportion to the memory in use at most.
+-- Part of the prelude. Replaces Lua's C functions that could run for a long time, because the hook
+-- cannot interrupt C code. The remaining ones take time at most proportional to the memory in use.
 local internal, pack, is_string_or_number, contents, READ_ONLY = ...
 
 local assert, error, select, tonumber, type = assert, error, select, tonumber, type
@@ -7,7 +7,7 @@ local gcinfo, getmetatable, rawget, rawset, unpack = gcinfo, getmetatable, rawge
 local byte, sub, concat, modf = string.byte, string.sub, table.concat, math.modf
 local max_values = internal.max_values
 
--- An argument that C takes as an int; nil if it is no number.
+-- Converts an argument to a C int. Returns nil if it is not a number.
 local function to_int(value)
   local number = tonumber(value)
   if number and not (number >= -2 ^ 31 and number < 2 ^ 31) then
@@ -16,7 +16,7 @@ local function to_int(value)
   return number and modf(number)
 end
 
--- Lua's own writes past its stack if the number of results overflows.
+-- The built-in unpack writes past its stack if the number of results overflows.
 function _G.unpack(...)
   local list, first, last = ...
   if (first or last) and type(list) == 'table' then
@@ -27,21 +27,21 @@ function _G.unpack(...)
   return unpack(...)
 end
 
--- Moving an element next to a hole can rehash the whole table, and with holes a table can have a
--- length far beyond its memory. So C moves only so many elements times KiB of memory in use.
+-- Moving an element next to a hole can rehash the whole table, and holes let a table's length far
+-- exceed its memory. C code therefore shifts only while elements * KiB in use is within this limit.
 local MAX_C_SHIFT = 2 ^ 16
 
 local function is_long_shift(list, position)
   return type(list) == 'table' and (#list - position) * gcinfo() > MAX_C_SHIFT
 end
 
--- Gives each index from `first` to `last` the value of the next one in that direction.
+-- Sets list[index] = list[index + step] for each index from `first` to `last`.
 local function shift(list, first, last, step)
   if getmetatable(list) == nil then
     for index = first, last, step do
       list[index] = list[index + step]
     end
-    -- That was work of the library, which counts as time only.
+    -- Redis does this work in C, so it counts toward the time limit but not the instruction limit.
     internal.refund_instructions(4 * (last - first) * step)
   else
     for index = first, last, step do
@@ -76,7 +76,7 @@ function table.remove(...)
   return value
 end
 
--- The hook does not run while one C function calls another.
+-- Wraps a callback in a Lua function, because the hook does not run if C calls C directly.
 local function interruptible(callback)
   if type(callback) ~= 'function' then
     return callback
@@ -109,7 +109,8 @@ for _, name in ipairs({ 'foreach', 'foreachi' }) do
   end
 end
 
--- These read each argument as a number, and thousands of arguments can be one long string.
+-- Limits the total argument size for functions that parse each argument as a number: thousands of
+-- arguments can all refer to the same long string.
 local function bounding_arguments(raw)
   return function(...)
     if select('#', ...) > 8 then
@@ -135,7 +136,7 @@ function string.gmatch(...)
     internal.abort_values()
   end
   local text, pattern = select(2, assert(internal.gmatch_arguments(...)))
-  -- Here `^` means itself.
+  -- In gmatch, a leading `^` is a literal character and not an anchor.
   if byte(pattern) == 94 then
     pattern = '%' .. pattern
   end

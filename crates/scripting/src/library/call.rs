@@ -1,4 +1,4 @@
-//! Pure. The arguments of a library function, checked and converted as by Lua's C API.
+//! Pure. Checks and converts the arguments of a library function as Lua's C API does.
 
 use mlua::{Lua, MultiValue, Value};
 
@@ -9,7 +9,7 @@ use crate::number::{as_number, to_i64};
 
 const NIL: &Value = &Value::Nil;
 
-/// One call of a library function. Positions of arguments count from 1.
+/// One call to a library function. Argument positions start at 1.
 pub(super) struct Call<'a> {
     pub(super) lua: &'a Lua,
     pub(super) bounds: &'a Bounds,
@@ -17,33 +17,33 @@ pub(super) struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// An argument; nil if it was not given.
+    /// Returns an argument, or nil if it is absent.
     pub(super) fn value(&self, position: usize) -> &Value {
         self.arguments.get(position - 1).unwrap_or(NIL)
     }
 
-    /// A string, or a number as one.
+    /// Returns an argument as a string, converting a number.
     pub(super) fn string(&self, position: usize) -> Result<mlua::String, Failure> {
         let string = self.lua.coerce_string(self.value(position).clone())?;
         string.ok_or_else(|| self.wrong_type(position, "string"))
     }
 
-    /// A number, or a string that reads as one.
+    /// Returns an argument as a number, converting a numeric string.
     pub(super) fn number(&self, position: usize) -> Result<f64, Failure> {
         self.to_number(self.value(position))?.ok_or_else(|| self.wrong_type(position, "number"))
     }
 
-    /// A number without its fraction.
+    /// Returns a numeric argument truncated to an integer.
     pub(super) fn integer(&self, position: usize) -> Result<i64, Failure> {
         self.number(position).map(to_i64)
     }
 
-    /// The same, with a default for nil.
+    /// Like [`Self::integer`], but returns `default` for nil.
     pub(super) fn integer_or(&self, position: usize, default: i64) -> Result<i64, Failure> {
         if self.value(position).is_nil() { Ok(default) } else { self.integer(position) }
     }
 
-    /// The number that any value is, or reads as.
+    /// Converts a number or a numeric string. Returns `None` for any other value.
     pub(super) fn to_number(&self, value: &Value) -> Result<Option<f64>, Abort> {
         let Value::String(text) = value else { return Ok(as_number(value)) };
         self.bounds.charge(text.as_bytes().len())?;
@@ -55,7 +55,7 @@ impl Call<'_> {
         Failure::bad_argument(position, format!("{expected} expected, got {found}"))
     }
 
-    /// Appends one of any number of results.
+    /// Appends a result, and aborts if the call would exceed [`MAX_VALUES`].
     pub(super) fn push_result(&self, results: &mut MultiValue, value: Value) -> Result<(), Abort> {
         if self.arguments.len() + results.len() >= MAX_VALUES {
             return Err(Abort::Values);
@@ -64,7 +64,7 @@ impl Call<'_> {
         Ok(())
     }
 
-    /// A string of Lua with what `write` puts into a buffer.
+    /// Creates a Lua string from the bytes that `write` puts into a buffer.
     pub(super) fn build_string(
         &self,
         write: impl FnOnce(&mut Buffer<'_>) -> Result<(), Failure>,
@@ -80,7 +80,7 @@ impl Call<'_> {
     }
 }
 
-/// What Lua's `type` says.
+/// The name that Lua's `type` function returns for `value`.
 pub(super) fn type_name(value: &Value) -> &'static str {
     match value {
         Value::Integer(_) => "number",

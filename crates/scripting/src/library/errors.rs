@@ -1,7 +1,7 @@
-//! Pure. Errors as Redis words them.
+//! Pure. Rewrites Lua errors so that their text and position match Redis.
 //!
-//! Redis' libraries are C functions, so their errors name the line of the script that called them.
-//! Ours are wrapped by the prelude, whose frames must not show.
+//! Redis' libraries are C functions, so their errors name the script line that called them. Ours
+//! are wrapped by the prelude, whose stack frames must be hidden.
 
 use mlua::{Function, Lua, Table, Value};
 
@@ -10,7 +10,7 @@ use crate::source::CHUNK_NAME;
 
 /// The chunk name of the prelude.
 pub(super) const PRELUDE: &str = "@prelude";
-/// The stack level of the function that raised the error: above it are the prelude's message
+/// The stack level of the function that raised the error. Above it are the prelude's message
 /// handler and [`record`].
 const RAISER: usize = 2;
 
@@ -19,12 +19,12 @@ enum Frame {
     C,
     Prelude,
     Script,
-    /// A function that has left the stack by a tail call.
+    /// A frame that a tail call removed from the stack.
     Lost,
 }
 
-/// Records an error while its stack is still there: its `value`, and the `location` of the script
-/// that caused it. `names` has the name of each library function.
+/// Records an error before the stack unwinds: its `value`, and the `location` in the script that
+/// caused it. `names` maps each library function to its name.
 pub(super) fn record(
     lua: &Lua,
     (value, names, tail_call_line): (Value, Table, Option<usize>),
@@ -36,7 +36,7 @@ pub(super) fn record(
     let Value::String(text) = value else { return Ok(record) };
     let text = text.as_bytes();
     let from_prelude = strip_prelude_position(&text);
-    // Our frames take stack too, so Redis might not have overflowed.
+    // The prelude's frames also use stack space, so Redis might not have overflowed here.
     if matches!(from_prelude.unwrap_or(&text), b"stack overflow" | b"C stack overflow") {
         return Err(Abort::Stack.into());
     }
@@ -46,13 +46,13 @@ pub(super) fn record(
     Ok(record)
 }
 
-/// The message behind `prelude:12: `.
+/// Returns the message after a prefix such as `prelude:12: `.
 fn strip_prelude_position(text: &[u8]) -> Option<&[u8]> {
     let rest = text.strip_prefix(b"prelude:")?;
     rest.get(rest.iter().position(|byte| !byte.is_ascii_digit())?..)?.strip_prefix(b": ")
 }
 
-/// The position and the `(reason)` in `bad argument #1 to 'name' (reason)`.
+/// Extracts the position and the `(reason)` from `bad argument #1 to 'name' (reason)`.
 fn parse_bad_argument(message: &[u8]) -> Option<(usize, &[u8])> {
     let rest = message.strip_prefix(b"bad argument #")?;
     let (digits, rest) = rest.split_at(memchr::memchr(b' ', rest)?);
@@ -75,7 +75,7 @@ impl Stack<'_> {
         })
     }
 
-    /// The chunk name, its short form for messages, and the line of a frame of the script.
+    /// Returns a script frame's chunk name, the short name used in messages, and the line.
     fn position(&self, level: usize) -> Option<(String, String, String)> {
         let line_text = |line: Option<usize>| line.map_or("?".into(), |line| line.to_string());
         match self.frame(level)? {
@@ -102,10 +102,10 @@ impl Stack<'_> {
         }
     }
 
-    /// A message of the prelude as that of a C function which the script has called.
+    /// Rewrites a prelude error as if it came from a C function that the script called.
     fn reword(&self, message: &[u8], names: &Table) -> mlua::Result<Vec<u8>> {
         let levels = (RAISER + 1..).take_while(|level| self.frame(*level) == Some(Frame::Prelude));
-        // Lua gives no position to errors that its core raises inside of a C function.
+        // Lua adds no position to errors that its core raises inside a C function.
         let is_from_core =
             self.frame(RAISER) != Some(Frame::C) || message.starts_with(b"table index is ");
         let Some(outermost) = levels.last().filter(|_| !is_from_core) else {
@@ -126,7 +126,7 @@ impl Stack<'_> {
         Ok([start.as_bytes(), reason].concat())
     }
 
-    /// The name under which the function at a level was called, and whether as a method.
+    /// Returns the name used to call the function at `level`, and whether it was a method call.
     fn callee(&self, level: usize, names: &Table) -> mlua::Result<(String, bool)> {
         let callee = self.lua.inspect_stack(level, |debug| -> (Function, _, _) {
             let called = debug.names();

@@ -1,4 +1,4 @@
-//! Pure. `cjson`: values as JSON, and back.
+//! Pure. The `cjson` library: its settings, and the entry points for encoding and decoding.
 
 mod decode;
 mod encode;
@@ -10,29 +10,29 @@ use crate::convert::c_string;
 use crate::failure::Failure;
 use crate::number::LUA_DIGITS;
 
-/// The values of a switch, by their numbers. Only `encode_invalid_numbers` has the third.
+/// The values of a switch setting, by index. Only `encode_invalid_numbers` accepts the third.
 const SWITCH: [&str; 3] = ["off", "on", "null"];
 const OFF: i32 = 0;
 const ON: i32 = 1;
 
-/// What a script has chosen. In Redis a setting outlives the script; here it must not, because the
-/// next script may run on another shard.
+/// The `cjson` settings of the running script. In Redis they outlive the script. Here they must
+/// not, because the next script may run on another shard.
 #[derive(Clone, Copy, Debug)]
 struct Settings {
-    /// Whether an array that is too sparse becomes an object, or an error.
+    /// Whether an excessively sparse array is encoded as an object instead of raising an error.
     sparse_convert: i32,
-    /// An array is too sparse if it is so many times longer than it has values; 0: never.
+    /// An array is excessively sparse if length / values exceeds this ratio. 0 disables the check.
     sparse_ratio: i32,
-    /// An array up to this length is never too sparse.
+    /// An array up to this length is never excessively sparse.
     sparse_safe: i32,
     encode_max_depth: i32,
     decode_max_depth: i32,
     number_precision: i32,
     /// Has no effect.
     keep_buffer: i32,
-    /// Whether NaN and infinity are written.
+    /// Whether NaN and infinity can be encoded.
     encode_invalid_numbers: i32,
-    /// Whether what only C takes for a number is read.
+    /// Whether to accept numbers that are valid in C but not in JSON.
     decode_invalid_numbers: i32,
 }
 
@@ -48,12 +48,12 @@ const DEFAULTS: Settings = Settings {
     decode_invalid_numbers: ON,
 };
 
-/// What a setting may be.
+/// The values that a setting accepts.
 #[derive(Clone, Copy, Debug)]
 enum Domain {
-    /// So many of the values of a switch.
+    /// The first `n` values of [`SWITCH`].
     Switch(usize),
-    /// From one integer to another.
+    /// An inclusive range of integers.
     Integers(i32, i32),
 }
 
@@ -92,7 +92,7 @@ pub(super) fn install(cjson: &Library<'_>) -> mlua::Result<()> {
     cjson.table.set("_VERSION", "2.1.0")
 }
 
-/// Gives the next script the default settings.
+/// Restores the default settings for the next script.
 pub(crate) fn reset_settings(lua: &Lua) {
     lua.remove_app_data::<Settings>();
 }

@@ -1,4 +1,4 @@
-//! Pure. `cmsgpack`: values as MessagePack, and back.
+//! Pure. The `cmsgpack` library, which converts between Lua values and MessagePack.
 
 use mlua::{MultiValue, Table, Value};
 
@@ -30,13 +30,13 @@ pub(super) fn install(cmsgpack: &Library<'_>) -> mlua::Result<()> {
     cmsgpack.table.set("_VERSION", "lua-cmsgpack 0.4.0")
 }
 
-/// A head, and the lowest bytes of a number in big-endian order.
+/// Writes a format byte, followed by the low `n_bytes` of `bits` in big-endian order.
 fn write_number(out: &mut Buffer<'_>, head: u8, bits: u64, n_bytes: usize) -> Result<(), Abort> {
     out.push(&[head])?;
     out.push(bits.to_be_bytes().split_at(8 - n_bytes).1)
 }
 
-/// A head with the length in its lowest bits, or after it in one, two or four bytes.
+/// Writes a format byte with the length in its low bits, or in the next one, two or four bytes.
 fn write_length(
     out: &mut Buffer<'_>,
     length: usize,
@@ -52,7 +52,7 @@ fn write_length(
     write_number(out, head, length as u64, n_bytes)
 }
 
-/// A number in the shortest form that keeps its value.
+/// Writes a number in the shortest form that preserves its value.
 fn write_float(out: &mut Buffer<'_>, number: f64) -> Result<(), Abort> {
     let (whole, single) = (to_i64(number), number as f32);
     let (head, n_bytes) = match whole {
@@ -88,7 +88,7 @@ fn write(out: &mut Buffer<'_>, value: &Value, depth: usize, bounds: &Bounds) -> 
     }
 }
 
-/// An array if the keys are 1 to their number, else a map.
+/// Writes a table as an array if its keys are exactly 1 to n, and as a map otherwise.
 fn write_table(
     out: &mut Buffer<'_>,
     table: &Table,
@@ -114,8 +114,8 @@ fn write_table(
     })
 }
 
-/// Up to `limit` values from an offset on, after the offset that reads on, or -1 at the end. If
-/// both are 0, all values and no offset.
+/// Returns the next offset (-1 at the end), followed by up to `limit` values read from `offset`. If
+/// both arguments are 0, returns all values and no offset.
 fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, Failure> {
     let bytes = call.string(1)?;
     let bytes = bytes.as_bytes();
@@ -140,20 +140,20 @@ fn unpack(call: &Call<'_>, limit: i64, offset: i64) -> Result<MultiValue, Failur
     Ok(values)
 }
 
-/// What begins with a head.
+/// A complete scalar, or the header of an array or map.
 enum Item {
     Scalar(Value),
     Table { table: Table, length: u64, is_map: bool },
 }
 
-/// Makes values of Lua from bytes.
+/// Decodes MessagePack into Lua values.
 struct Reader<'a> {
     call: &'a Call<'a>,
     rest: &'a [u8],
 }
 
 impl<'a> Reader<'a> {
-    /// Does little else but recurse, so that the deepest value fits on the stack.
+    /// Keeps its stack frame small, so that the deepest value fits on the stack.
     fn value(&mut self, depth: usize) -> Result<Value, Failure> {
         let (table, length, is_map) = match self.item(depth)? {
             Item::Scalar(value) => return Ok(value),
@@ -210,7 +210,7 @@ impl<'a> Reader<'a> {
         self.rest.split_off(..n_bytes).ok_or_else(|| Failure::error(MISSING))
     }
 
-    /// A big-endian number of so many bytes.
+    /// Reads a big-endian number of `n_bytes` bytes.
     fn number(&mut self, n_bytes: usize) -> Result<u64, Failure> {
         Ok(self.take(n_bytes)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }

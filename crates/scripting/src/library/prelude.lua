@@ -1,5 +1,5 @@
--- Builds what scripts see from Lua's own globals and the functions in Rust (see library.rs), and
--- returns their globals, the function that runs one, and the metatable of the sentinel.
+-- Builds the script environment from Lua's globals and the Rust functions (see library.rs). Returns
+-- the script globals, the function that runs a script, and the metatable of the GC sentinel.
 --
 -- A function that scripts call must not tail-call another Lua function that can raise an error:
 -- errors.rs needs its frame to find the caller.
@@ -11,14 +11,14 @@ local byte, match, concat, modf = string.byte, string.match, table.concat, math.
 local max_values, unsupported = internal.max_values, internal.unsupported
 local null = libraries.cjson.null
 
--- The globals of scripts.
+-- The globals visible to scripts.
 local offered = {
   assert = assert, error = error, gcinfo = gcinfo, ipairs = ipairs, rawequal = rawequal,
   select = select, tonumber = tonumber, tostring = tostring, type = type, _VERSION = _VERSION,
 }
 -- The state of the running script: call_host, is_resp3 and tail_call_line.
 local running = {}
--- Lua 5.1 has no read-only tables, so scripts get empty proxies. These are their contents.
+-- Lua 5.1 has no read-only tables, so scripts get empty proxies. This maps each to its contents.
 local contents = {}
 local READ_ONLY = 'Attempt to modify a readonly table'
 
@@ -69,7 +69,7 @@ end
 ---------------------------------------------------------------------------------------------------
 -- Garbage collection
 
--- An object that nothing refers to. Each collection finalizes it, and it leaves a successor.
+-- The sentinel is an unreferenced object. Each collection finalizes and replaces it.
 local prototype = newproxy(true)
 local sentinel = setmetatable({}, { __mode = 'v' })
 
@@ -83,7 +83,7 @@ getmetatable(prototype).__gc = function()
   ensure_sentinel()
 end
 
--- Scripts can collect, but not stop or tune the collector.
+-- Scripts can trigger a collection, but cannot stop or tune the collector.
 local tuning = { setpause = 200, setstepmul = 200 }
 function offered.collectgarbage(...)
   local option, value = ...
@@ -102,7 +102,7 @@ end
 ---------------------------------------------------------------------------------------------------
 -- Errors
 
--- The names of library functions, by function.
+-- Maps each library function to its name.
 local names = {}
 
 local function on_error(thrown)
@@ -112,8 +112,8 @@ local function on_error(thrown)
   return internal.record_error(thrown, names, running.tail_call_line)
 end
 
--- The only place that catches errors. Returns true and the result of `body`, or false and the
--- record of its error. An abort, which is a userdata, goes on.
+-- The only place that catches errors. Returns true and the result of `body`, or false and the error
+-- record. An abort, which is a userdata, is rethrown.
 local function protect(body)
   local is_done, result = xpcall(body, on_error)
   if is_done then
@@ -124,7 +124,7 @@ local function protect(body)
   elseif type(result) == 'userdata' then
     error(result, 0)
   elseif result == 'not enough memory' then
-    -- Lua bypasses the handler for this one, so no script can fake it.
+    -- Lua bypasses the handler for this error, so a script cannot fake it.
     internal.abort_memory()
   end
   internal.abort_stack()
@@ -141,8 +141,8 @@ local function identity(value)
   return value
 end
 
--- The results come in a table, because Lua's own xpcall has room for few. `identity` keeps the name
--- of our variable out of error messages.
+-- The results are returned in a table, because the built-in xpcall has room for only a few.
+-- `identity` keeps the name of the local variable out of error messages.
 local function protect_call(callee, ...)
   local arguments = pack(...)
   return protect(function()
@@ -157,7 +157,7 @@ function offered.pcall(...)
   elseif type(result.value) ~= 'table' then
     return false, result.value
   end
-  -- Redis unwraps an error table, and leaves the field behind if that is no message.
+  -- Redis unwraps an error table, and also returns its `err` field if that is not a message.
   local message = result.value.err
   if is_string_or_number(message) then
     return false, message
@@ -165,8 +165,8 @@ function offered.pcall(...)
   return false, result.value, message
 end
 
--- The handler runs after the stack has unwound: at the error it could be inside of the hook, where
--- no time limit applies.
+-- The handler runs after the stack has unwound. At the point of the error it could be running
+-- inside the hook, which is not subject to the time limit.
 function offered.xpcall(...)
   local callee, handler = ...
   if select('#', ...) < 2 then
@@ -188,7 +188,7 @@ end
 ---------------------------------------------------------------------------------------------------
 -- Read-only tables
 
--- What getmetatable says of a proxy.
+-- Maps a proxy to the value that getmetatable returns for it.
 local metatables = {}
 
 local function refuse()
@@ -202,7 +202,7 @@ local function read_only(content)
   return proxy
 end
 
--- For the functions that ignore metatables.
+-- Wrappers for the functions that bypass metatables.
 local function reading(raw)
   return function(...)
     local content = contents[(...)]
@@ -248,7 +248,7 @@ local function compile(text, name)
     internal.abort_text_size()
   end
   internal.check_time()
-  -- Bytecode could do anything. After a space it is a syntax error, as in Redis.
+  -- Bytecode could escape the sandbox. A leading space makes it a syntax error, as in Redis.
   local chunk, message = loadstring(byte(text) == 27 and ' ' .. text or text, name)
   if chunk then
     return chunk
@@ -261,7 +261,7 @@ end
 function offered.loadstring(...)
   local text, name = ...
   if type(text) ~= 'string' or not (name == nil or is_string_or_number(name)) then
-    -- An argument error, or a number, which is no bytecode.
+    -- Either the arguments are invalid or the text is a number. Neither can load bytecode.
     return loadstring(...)
   end
   return compile(text, name or text)

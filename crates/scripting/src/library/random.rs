@@ -1,5 +1,5 @@
-//! Shell. `math.random` with Redis' generator, POSIX `lrand48`, so that a seed gives the same
-//! numbers as there. Lua's own generator is shared by the whole process.
+//! Shell. `math.random` with Redis' generator, POSIX `lrand48`, so that a seed yields the same
+//! numbers as in Redis. Lua's built-in generator is unsuitable because it is process-wide.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,8 +15,8 @@ const STATE_MASK: u64 = (1 << 48) - 1;
 /// The low 16 bits of the state after seeding.
 const SEED_PADDING: u64 = 0x330E;
 
-/// As in Redis, the sequence goes on from one script to the next. Unlike there, it starts at
-/// random: else all shards, and each of them after every restart, would draw the same numbers.
+/// As in Redis, the sequence continues from one script to the next. Unlike in Redis, the initial
+/// seed is random. Otherwise every shard would draw the same numbers after every restart.
 pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
     let state = Arc::new(AtomicU64::new(OsRng.next_u64()));
     let seeded = Arc::clone(&state);
@@ -34,7 +34,7 @@ pub(super) fn install(math: &Library<'_>) -> mlua::Result<()> {
     })
 }
 
-/// Maps a number from 0 to below 1 to the interval that the arguments name.
+/// Maps a fraction in `[0, 1)` to the interval given by the arguments.
 fn scale(call: &Call<'_>, fraction: f64) -> Result<f64, Failure> {
     let (low, high) = match call.arguments.len() {
         0 => return Ok(fraction),

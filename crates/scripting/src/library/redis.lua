@@ -1,4 +1,4 @@
--- The library `redis`; a part of the prelude.
+-- Part of the prelude. Builds the `redis` library.
 local internal, running, pack, is_string_or_number = ...
 
 local error, select, tonumber, type = error, select, tonumber, type
@@ -14,7 +14,7 @@ local function raise(message)
   error({ err = 'ERR ' .. message })
 end
 
--- Few words go as they are, which is faster than a table.
+-- Up to this many arguments are passed directly, which is faster than building a table.
 local MAX_DIRECT_WORDS = 16
 
 local function command_runner(raises)
@@ -96,7 +96,8 @@ function redis.set_repl(...)
   end
 end
 
--- The only user may run everything. Whether Redis knows a command that we lack is unknown.
+-- The only user may run everything. Commands other than known data commands abort the script,
+-- because Redis' result for them cannot be determined here.
 function redis.acl_check_cmd(...)
   local words = pack(...)
   if words.n == 0 then

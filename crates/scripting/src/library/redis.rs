@@ -1,4 +1,4 @@
-//! Shell. The parts of the library `redis` that need the server.
+//! Shell. The Rust side of the `redis` library, including the calls to the [`Host`].
 
 use std::sync::Arc;
 
@@ -17,9 +17,9 @@ use crate::number::{EXACT_DIGITS, as_number, number_text};
 
 const NO_ARGUMENTS: &str = "ERR Please specify at least one argument for this redis lib call";
 const ODD_ARGUMENT: &str = "ERR Lua redis lib command arguments must be strings or integers";
-/// The most that a script logs at a time.
+/// Log messages from scripts are truncated to this length.
 const MAX_LOGGED_BYTES: usize = 1_024;
-/// What an argument of a command takes beside its bytes, about.
+/// Approximate memory overhead per command argument.
 const WORD_BYTES: usize = 64;
 
 pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
@@ -37,12 +37,12 @@ pub(super) fn install(internal: &Library<'_>) -> mlua::Result<()> {
         let text = call.string(1)?;
         let text = text.as_bytes();
         let text = String::from_utf8_lossy(text.get(..MAX_LOGGED_BYTES).unwrap_or(&text));
-        tracing::debug!(%text, "a script says something");
+        tracing::debug!(%text, "script called redis.log");
         Ok(())
     })
 }
 
-/// The text of `redis.error_reply`: the first word is the code, unless it is the only word.
+/// Builds the text for `redis.error_reply`. The first word is the code, unless it is the only word.
 fn error_text(call: &Call<'_>) -> Result<mlua::String, Failure> {
     let text = call.string(1)?;
     let text = text.as_bytes();
@@ -57,12 +57,12 @@ fn error_text(call: &Call<'_>) -> Result<mlua::String, Failure> {
     call.build_string(|out| Ok([code, b" ", message].iter().try_for_each(|part| out.push(part))?))
 }
 
-/// Whether the script has chosen RESP3, the number of words of a command, and the words: in a table
-/// if there are many, else one by one.
+/// Whether the script selected RESP3, the number of command arguments, and the arguments
+/// themselves: in a table if there are many, and otherwise passed directly.
 type Request = (bool, usize, Option<Table>, Variadic<Value>);
 
-/// Runs a command. Returns its reply and whether that is an error. `true` stands for the reply
-/// `OK`, whose table the prelude makes faster than we can.
+/// Runs a command. Returns its reply and whether the reply is an error. `true` stands for `OK`,
+/// because the prelude can build that table faster than Rust can.
 pub(crate) fn call_host(
     lua: &Lua,
     bounds: &Arc<Bounds>,
@@ -87,7 +87,7 @@ pub(crate) fn call_host(
     Ok((value, matches!(reply, Reply::Error(_))))
 }
 
-/// The command of these words; `None` if one is neither a string nor a number.
+/// Builds a command from Lua values. Returns `None` if one is neither a string nor a number.
 fn command(
     values: impl Iterator<Item = mlua::Result<Value>>,
     bounds: &Bounds,

@@ -1,4 +1,4 @@
-//! Pure. The functions of `string` whose versions in Lua can take for ever.
+//! Pure. Interruptible replacements for the `string` functions whose running time is unbounded.
 
 use mlua::{MultiValue, Value};
 
@@ -9,11 +9,11 @@ use crate::failure::{Abort, Failure};
 use crate::limits::MAX_BUFFER_BYTES;
 use crate::pattern::{Capture, Matcher};
 
-/// Where a match begins and ends in the text.
+/// The start and end offsets of a match.
 type Span = (usize, usize);
 
-/// The prelude makes `gmatch`, and `gsub` with a function or a table, out of `next_match`. That way
-/// no Rust frame holds memory or references while the script runs.
+/// The prelude builds `gmatch`, and `gsub` with a function or a table, on top of `next_match`. That
+/// way no Rust frame holds memory or references while the script runs.
 pub(super) fn install(string: &Library<'_>, internal: &Library<'_>) -> mlua::Result<()> {
     string.add("rep", repeat)?;
     string.add("find", |call| search(call, true))?;
@@ -33,7 +33,7 @@ fn repeat(call: &Call<'_>) -> Result<Value, Failure> {
     Ok(call.new_string(&text.as_bytes().repeat(n_times))?)
 }
 
-/// `string.find`, which also returns where the match is, or `string.match`.
+/// Implements `string.match`, and `string.find`, which also returns the position of the match.
 fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
     let (text, pattern, from) = (call.string(1)?, call.string(2)?, call.integer_or(3, 1)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -61,8 +61,8 @@ fn search(call: &Call<'_>, is_find: bool) -> Result<MultiValue, Failure> {
     Ok(values)
 }
 
-/// Takes a text, a pattern and an offset from 0. Returns the offsets at which the next match begins
-/// and ends, and its captures; or nothing.
+/// Takes a text, a pattern and a 0-based offset. Returns the start and end offsets of the next
+/// match followed by its captures, or nothing if there is no match.
 fn next_match(call: &Call<'_>) -> Result<MultiValue, Failure> {
     let (text, pattern) = (call.string(1)?, call.string(2)?);
     let (text, pattern) = (text.as_bytes(), pattern.as_bytes());
@@ -95,7 +95,7 @@ enum Captured<'a> {
     Position(usize),
 }
 
-/// A capture by its index from 0. The first of a pattern that has none is the whole match.
+/// Returns a capture by its 0-based index. If the pattern has none, index 0 is the whole match.
 fn captured<'a>(
     text: &'a [u8],
     captures: &[Capture],
@@ -112,7 +112,7 @@ fn captured<'a>(
     Ok(Captured::Text(text.get(start..end).unwrap_or_default()))
 }
 
-/// The text and the pattern of `string.gsub`, and the most matches that it replaces.
+/// Returns the text, the pattern and the maximum number of replacements for `string.gsub`.
 fn gsub_arguments(call: &Call<'_>) -> Result<(mlua::String, mlua::String, i32), Failure> {
     let (text, pattern) = (call.string(1)?, call.string(2)?);
     let max = call.integer_or(4, i32::MAX.into())? as i32;
@@ -143,7 +143,7 @@ fn substitute(call: &Call<'_>) -> Result<(mlua::String, i32), Failure> {
     Ok((result, n_matches))
 }
 
-/// Writes a template with the captures in the place of `%1` and the like.
+/// Writes `template`, replacing references such as `%1` with the captures.
 fn expand(
     out: &mut Buffer<'_>,
     mut template: &[u8],
@@ -154,7 +154,7 @@ fn expand(
     while let Some(percent) = memchr::memchr(b'%', template) {
         let (before, escape) = template.split_at(percent);
         out.push(before)?;
-        // After a `%` at the very end, Lua reads the zero that terminates the string.
+        // After a trailing `%`, Lua reads the string's terminating NUL.
         match escape.get(1).copied().unwrap_or(0) {
             b'0' => out.push(text.get(start..end).unwrap_or_default())?,
             digit @ b'1'..=b'9' => {

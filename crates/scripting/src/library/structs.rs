@@ -1,4 +1,4 @@
-//! Pure. `struct`: numbers and strings in the layout of C.
+//! Pure. The `struct` library, which packs and unpacks numbers and strings in C layouts.
 
 use mlua::{MultiValue, Value};
 
@@ -8,9 +8,8 @@ use crate::convert::c_string;
 use crate::failure::Failure;
 use crate::number::to_u64;
 
-/// The longest integer.
 const MAX_INTEGER_BYTES: usize = 32;
-/// To what numbers are aligned after `!` without a number.
+/// The alignment that `!` selects if no number follows it.
 const NATIVE_ALIGNMENT: usize = 8;
 
 pub(super) fn install(structs: &Library<'_>) -> mlua::Result<()> {
@@ -19,7 +18,7 @@ pub(super) fn install(structs: &Library<'_>) -> mlua::Result<()> {
     structs.add("size", size)
 }
 
-/// One option of a format.
+/// One option in a format string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Item {
     Integer {
@@ -27,16 +26,17 @@ enum Item {
     },
     Float,
     Double,
-    /// Ends with a zero.
+    /// A NUL-terminated string.
     String,
-    /// With a size of 0: as many as there are, or as the number before says.
+    /// A fixed-length string. Size 0 means the whole string when packing, and the length given by
+    /// the previous value when unpacking.
     Characters,
     Padding,
     /// Any other byte, for [`Format::control`].
     Control(u8),
 }
 
-/// Reads a format option by option.
+/// Parses a format string one option at a time.
 struct Format<'a> {
     rest: &'a [u8],
     bounds: &'a Bounds,
@@ -60,7 +60,7 @@ impl<'a> Format<'a> {
         number.map(|it| it as usize).ok_or_else(|| Failure::error("integral size overflow"))
     }
 
-    /// The next option, and its size in bytes.
+    /// Returns the next option and its size in bytes.
     fn next(&mut self) -> Result<Option<(Item, usize)>, Failure> {
         self.bounds.charge(0)?;
         let Some(&option) = self.rest.split_off_first() else { return Ok(None) };
@@ -105,17 +105,17 @@ impl<'a> Format<'a> {
         Ok(())
     }
 
-    /// How many bytes come before an item at this offset, so that it is aligned.
+    /// Returns the padding needed to align an item at `offset`, in bytes.
     fn gap(&self, item: Item, size: usize, offset: usize) -> usize {
         if size == 0 || item == Item::Characters {
             return 0;
         }
-        // Redis uses a mask also for sizes that are no power of two.
+        // Redis uses a mask even for sizes that are not a power of two.
         let mask = size.min(self.alignment) - 1;
         (mask + 1 - (offset & mask)) & mask
     }
 
-    /// The bits in so many bytes, padded with zeros.
+    /// Encodes `bits` in `size` bytes, truncating or padding with zeros.
     fn encode(&self, bits: u64, size: usize) -> Vec<u8> {
         let mut bytes = bits.to_le_bytes().to_vec();
         bytes.resize(size, 0);
@@ -125,7 +125,7 @@ impl<'a> Format<'a> {
         bytes
     }
 
-    /// The lowest 64 bits of a number.
+    /// Decodes the low 64 bits of a number.
     fn decode(&self, bytes: &[u8]) -> u64 {
         let append = |bits: u64, byte: &u8| bits << 8 | u64::from(*byte);
         if self.is_little { bytes.iter().rfold(0, append) } else { bytes.iter().fold(0, append) }
@@ -211,7 +211,7 @@ fn unpack(call: &Call<'_>) -> Result<MultiValue, Failure> {
     Ok(values)
 }
 
-/// The integer that was read from so many bytes.
+/// Converts an integer of `size` bytes to a Lua number, extending the sign if it is signed.
 fn integer(bits: u64, size: usize, is_signed: bool) -> f64 {
     if !is_signed {
         return bits as f64;

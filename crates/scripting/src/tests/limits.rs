@@ -11,14 +11,14 @@ use crate::failure::Abort;
 use crate::limits::MAX_NESTING;
 use crate::{Host, MAX_MEMORY_BYTES, Script};
 
-/// Makes `s` a string of 8 MiB in few instructions.
+/// Lua code that sets `s` to an 8 MiB string in a few instructions.
 const LONG: &str = "local s = string.rep('1', 2^23)";
 
 fn aborted(abort: Abort) -> String {
     format!("aborted: {}", abort.into_text())
 }
 
-/// Each script is aborted for this reason, although it catches errors, and the next one runs.
+/// Checks that each script is aborted with `abort` despite `pcall`, and that the next one runs.
 #[track_caller]
 fn check_aborts(abort: Abort, bodies: &[&str]) {
     let (mut scripts, expected) = (scripts(), aborted(abort));
@@ -54,7 +54,7 @@ fn nothing_catches_an_abort() {
 }
 
 #[test]
-fn errors_that_redis_has_too_are_no_aborts() {
+fn errors_that_redis_also_raises_do_not_abort() {
     check(&[
         ("return {pcall(error, 'not enough memory', 0)}", "[nil not enough memory]"),
         ("return type(select(2, pcall(error, cjson.null)))", "userdata"),
@@ -164,7 +164,7 @@ fn long_lists_shift_like_short_ones() {
 
 #[test]
 fn the_hook_runs_more_often_while_memory_is_large() {
-    /// Answers with the number of instructions between two runs of the hook.
+    /// A host that replies with the current hook interval, in instructions.
     struct Probe(Arc<Bounds>);
 
     impl Host for Probe {
@@ -183,16 +183,16 @@ fn the_hook_runs_more_often_while_memory_is_large() {
             other => panic!("{other:?}"),
         }
     };
-    // Twenty instructions make 4 MiB, too few for the hook itself to notice.
+    // This builds 4 MiB in twenty instructions, too few for the hook to run in between.
     let grow = format!("local s = '{}' {}", "x".repeat(1 << 14), "s = s..s..s..s ".repeat(4));
     assert!(interval_after(&grow) <= 8);
     assert!(interval_after("") >= 64);
 }
 
 #[test]
-fn a_pause_does_not_use_up_the_time() {
+fn a_process_pause_does_not_exhaust_the_time_limit() {
     let ms = Duration::from_millis;
-    // How many steps of so much elapsed and processor time a script gets.
+    // Counts the steps until the timer expires, given the elapsed and CPU time per step.
     let steps = |elapsed: Duration, cpu: Duration| {
         let start = Instant::now();
         let mut timer = Timer::new(start);
@@ -226,7 +226,7 @@ fn replies_are_limited() {
 }
 
 #[test]
-fn limits_that_redis_does_not_have_abort() {
+fn ringkv_specific_limits_abort_the_script() {
     check_aborts(
         Abort::Values,
         &[
@@ -258,7 +258,7 @@ fn limits_that_redis_does_not_have_abort() {
     }
 }
 
-/// Tests have the stack of any other thread, and larger frames.
+/// Test threads have the default stack size and larger frames than a release build.
 #[test]
 fn the_deepest_values_fit_on_the_stack() {
     let text = format!(
@@ -276,5 +276,5 @@ fn the_deepest_values_fit_on_the_stack() {
 #[test]
 fn a_script_cannot_tune_the_collector_with_an_option_that_ends_in_nul() {
     let script = r"collectgarbage('setstepmul\0', 7) return collectgarbage('setstepmul', 200)";
-    assert_eq!(run(script), run("return 7"), "it sees the stand-in for the setting");
+    assert_eq!(run(script), run("return 7"), "the script sees only the emulated setting");
 }

@@ -2,21 +2,21 @@ use mlua::Lua;
 
 use super::check;
 
-/// Patterns and texts are made of these, so that many match.
+/// Patterns and texts are built from a small alphabet, so that many of them match.
 const PARTS: [&str; 24] = [
     "a", "b", "ab", ".", "%a", "%d", "%W", "[ab]", "[^b]", "[a-c%d]", "*", "+", "-", "?", "(", ")",
     "()", "^", "$", "%1", "%b()", "%f[a]", "%", "[",
 ];
 const LETTERS: &[u8] = b"aab1() c";
 
-/// A simple generator, so that every run tries the same.
+/// A simple deterministic generator, so that every run tests the same cases.
 fn next(state: &mut u64) -> usize {
     *state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
     usize::try_from(*state >> 40).expect("24 bits")
 }
 
 #[test]
-fn patterns_match_as_those_of_lua_do() {
+fn patterns_match_like_the_builtin_matcher() {
     let lua = Lua::new();
     let mut scripts = super::scripts();
     let function = "local function describe(...) local s = '' for n = 1, select('#', ...) do \
@@ -36,9 +36,9 @@ fn patterns_match_as_those_of_lua_do() {
         let letter = |_| char::from(LETTERS[next(&mut state) % LETTERS.len()]);
         let text: String = (0..n_letters).map(letter).collect();
         let call = format!("{function} return all('{text}', '{pattern}')");
-        let expected: String = lua.load(&call).eval().expect("an answer");
+        let expected: String = lua.load(&call).eval().expect("a result");
         let answer = super::run_in(&mut scripts, &call);
-        // Errors are worded alike, but for where they are.
+        // Errors are not compared, because their messages include different positions.
         let is_error = expected.contains("malformed")
             || expected.contains("capture")
             || expected.contains("pattern");

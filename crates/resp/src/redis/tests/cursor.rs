@@ -1,10 +1,10 @@
 use crate::redis::{cursor_at, parse_cursor};
 
-/// Up to here a double holds every whole number.
+/// A double represents every integer up to this value exactly.
 const MAX_EXACT: u64 = 1 << 53;
 
 #[test]
-fn a_cursor_fits_into_a_double_and_leads_back() {
+fn a_cursor_fits_in_a_double_and_round_trips() {
     let mut last = 0;
     for point in [0, 1, 1 << 87, 1 << 88, 1 << 117, 1 << 127, u128::MAX - 1, u128::MAX] {
         let cursor = cursor_at(point);
@@ -17,7 +17,7 @@ fn a_cursor_fits_into_a_double_and_leads_back() {
 }
 
 #[test]
-fn a_cursor_of_the_release_before_goes_on_where_it_was() {
+fn a_cursor_from_an_older_release_resumes_at_the_same_point() {
     for upper_half in [0, 1, (1 << 40) - 1, 1 << 41, 1 << 53, 1 << 63, u64::MAX] {
         let point = parse_cursor(upper_half.to_string().as_bytes());
         assert_eq!(point, Some(u128::from(upper_half) << 64), "{upper_half}");
@@ -25,7 +25,7 @@ fn a_cursor_of_the_release_before_goes_on_where_it_was() {
 }
 
 #[test]
-fn what_no_scan_has_given_is_no_cursor() {
+fn malformed_cursors_are_rejected() {
     for word in ["", "-1", "+1", "x", "1.0", "18446744073709551616"] {
         assert_eq!(parse_cursor(word.as_bytes()), None, "{word}");
     }

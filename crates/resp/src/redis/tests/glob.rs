@@ -3,10 +3,10 @@ use crate::redis::Glob;
 fn check(pattern: &str, fits: &[&str], others: &[&str]) {
     let glob = Glob::new(pattern.as_bytes());
     for text in fits {
-        assert_eq!(glob.matches(text.as_bytes()), Ok(true), "{pattern} fits {text}");
+        assert_eq!(glob.matches(text.as_bytes()), Ok(true), "{pattern} should match {text}");
     }
     for text in others {
-        assert_eq!(glob.matches(text.as_bytes()), Ok(false), "{pattern} does not fit {text}");
+        assert_eq!(glob.matches(text.as_bytes()), Ok(false), "{pattern} should not match {text}");
     }
 }
 
@@ -31,14 +31,14 @@ fn patterns() {
 }
 
 #[test]
-fn hostile_patterns_end_soon() {
+fn pathological_patterns_stay_within_the_step_limit() {
     let text = "a".repeat(10_000);
     check(&"a*".repeat(50), &[&text], &[]);
     check(&format!("{}b", "*a".repeat(50)), &[], &[&text]);
 }
 
 #[test]
-fn the_steps_of_a_pattern_are_bounded() {
+fn the_step_limit_is_enforced() {
     let glob = Glob::new(format!("*[b]{}", "c".repeat(1 << 20)).as_bytes());
     assert_eq!(glob.matches(b"a"), Ok(false));
     assert!(glob.matches(&[b'a'; 100]).is_err());

@@ -61,7 +61,7 @@ fn info_has_sections() {
 }
 
 #[test]
-fn settings_are_read_by_patterns() {
+fn config_get_matches_patterns() {
     let check = |line: &str, expected: &[(&str, &str)]| {
         let pairs = expected.iter().map(|(name, value)| (Reply::text(*name), Reply::text(*value)));
         assert_eq!(ask(line), Ok(Reply::Map(pairs.collect())), "{line}");
@@ -76,7 +76,7 @@ fn settings_are_read_by_patterns() {
 }
 
 #[test]
-fn commands_between_nodes_and_routers_are_not_told() {
+fn internal_commands_are_hidden() {
     let n_public = COMMANDS.iter().filter(|spec| spec.kind != Kind::Node).count();
     assert!(n_public < COMMANDS.len());
     assert_eq!(ask("COMMAND COUNT"), Ok(Reply::count(n_public)));
@@ -84,14 +84,14 @@ fn commands_between_nodes_and_routers_are_not_told() {
         assert!(matches!(ask(line), Ok(Reply::Array(all)) if all.len() == n_public), "{line}");
     }
     let Ok(Reply::Array(named)) = ask("COMMAND INFO get nothing RINGKV.WATCH") else {
-        panic!("an array")
+        panic!("expected an array")
     };
     assert!(matches!(named.as_slice(), [Reply::Array(_), Reply::NullArray, Reply::NullArray]));
     assert!(matches!(ask("COMMAND DOCS get nothing"), Ok(Reply::Map(docs)) if docs.len() == 1));
 }
 
 #[test]
-fn the_keys_of_a_command() {
+fn command_getkeys_returns_the_keys() {
     let keys =
         |words: &[&str]| Ok(Reply::Array(words.iter().map(|key| Reply::text(*key)).collect()));
     assert_eq!(ask("COMMAND GETKEYS MSET a 1 b 2"), keys(&["a", "b"]));
@@ -102,7 +102,7 @@ fn the_keys_of_a_command() {
 }
 
 #[test]
-fn the_time_is_seconds_and_microseconds() {
+fn time_returns_seconds_and_microseconds() {
     assert_eq!(ask("TIME"), Ok(Reply::Array(vec![Reply::text("5"), Reply::text("7")])));
 }
 

@@ -19,7 +19,7 @@ fn password(given: &[u8]) -> PasswordCheck {
     }
 }
 
-/// The answer to a command, as a server gives it; whether the connection is closed then.
+/// Handles a command as a server would. Returns the reply and whether the connection closes.
 fn answer(session: &mut Session, line: &str) -> (String, bool) {
     let command = command(line);
     let (reply, closes) = match lookup(command.name()) {
@@ -40,7 +40,7 @@ fn answer(session: &mut Session, line: &str) -> (String, bool) {
     (sent(&reply, session.protocol()), closes)
 }
 
-/// The beginning of each command's answer, in its turn on one connection.
+/// Sends the commands in order on one connection, and checks the prefix of each reply.
 #[track_caller]
 fn check(session: &mut Session, exchange: &[(&str, &str)]) {
     for (line, expected) in exchange {
@@ -50,7 +50,7 @@ fn check(session: &mut Session, exchange: &[(&str, &str)]) {
 }
 
 #[test]
-fn simple_ones() {
+fn basic_commands() {
     check(
         &mut session(),
         &[
@@ -74,7 +74,7 @@ fn simple_ones() {
 }
 
 #[test]
-fn a_client_says_who_it_is_until_it_resets() {
+fn client_metadata_is_stored_and_reset_clears_the_name() {
     let mut session = session();
     check(
         &mut session,
@@ -110,7 +110,7 @@ fn a_client_says_who_it_is_until_it_resets() {
 }
 
 #[test]
-fn hello_changes_all_or_nothing() {
+fn a_failed_hello_changes_nothing() {
     for (mut session, lines) in [
         (session(), &["HELLO 4", "HELLO x", "HELLO 3 SETNAME", "HELLO 3 WHAT"][..]),
         (session(), &["HELLO 3 AUTH other secret", "HELLO 3 SETNAME \"a b\""]),
@@ -128,7 +128,7 @@ fn hello_changes_all_or_nothing() {
 }
 
 #[test]
-fn nothing_is_answered_before_the_password() {
+fn commands_require_authentication() {
     check(
         &mut session().locked(),
         &[
@@ -141,10 +141,7 @@ fn nothing_is_answered_before_the_password() {
             ("AUTH other secret", WRONGPASS),
             ("AUTH default wrong", WRONGPASS),
             ("HELLO 3 AUTH default wrong", WRONGPASS),
-            (
-                "AUTH unreadable",
-                "-ERR the password cannot be checked now; the log of the server says",
-            ),
+            ("AUTH unreadable", "-ERR the password cannot be checked now; see the server log"),
             ("AUTH a b c", "-ERR syntax error"),
             ("QUIT", "+OK"),
             ("RESET", "+RESET"),
@@ -162,7 +159,7 @@ fn nothing_is_answered_before_the_password() {
 }
 
 #[test]
-fn strangers_send_little() {
+fn unauthenticated_clients_have_lower_limits() {
     let before = limits_before_password(Limits::default());
     assert_eq!((before.max_args, before.max_bulk_bytes), (16, 16 << 10));
     let small = Limits { max_args: 3, max_bulk_bytes: 5, ..Limits::default() };
@@ -170,11 +167,11 @@ fn strangers_send_little() {
 }
 
 #[test]
-fn a_sound_transaction_is_handed_over_at_its_end() {
+fn exec_returns_the_queued_transaction() {
     let mut session = session();
     let watched = |version| [Watched { key: "k".into(), version }];
     assert_eq!(session.watch(watched(7)), Reply::Ok);
-    assert_eq!(session.watch(watched(8)), Reply::Ok, "the first version counts");
+    assert_eq!(session.watch(watched(8)), Reply::Ok, "the first version is kept");
     check(
         &mut session,
         &[
@@ -199,7 +196,7 @@ fn a_sound_transaction_is_handed_over_at_its_end() {
 }
 
 #[test]
-fn one_refusal_ends_a_transaction() {
+fn a_rejected_command_aborts_the_transaction() {
     for refused in ["LPUSH l x", "GET", "FLUSHALL", "HELLO 3", "SCAN 0", "RINGKV.RESUME 0 1"] {
         let mut session = session();
         check(&mut session, &[("MULTI", "+OK"), ("SET k v", "+QUEUED"), (refused, "-ERR ")]);
@@ -232,8 +229,8 @@ fn one_refusal_ends_a_transaction() {
 fn a_transaction_is_bounded() {
     let long = "v".repeat(1 << 20);
     for (words, n_taken, refusal) in [
-        (&["GET", "k"][..], 50_000, "ERR a transaction has at most 50000 commands"),
-        (&["SET", "k", &long], 31, "ERR a transaction has at most 33554432 bytes"),
+        (&["GET", "k"][..], 50_000, "ERR a transaction is limited to 50000 commands"),
+        (&["SET", "k", &long], 31, "ERR a transaction is limited to 33554432 bytes"),
     ] {
         let (mut session, command) = (session(), Command::new(words));
         check(&mut session, &[("MULTI", "+OK")]);
@@ -247,11 +244,11 @@ fn a_transaction_is_bounded() {
     let mut session = session();
     assert_eq!(session.watch((0..4_096).map(watched)), Reply::Ok);
     assert!(matches!(session.watch([watched(4_096)]), Reply::Error(_)));
-    assert_eq!(session.watch([watched(7)]), Reply::Ok, "it is watched already");
+    assert_eq!(session.watch([watched(7)]), Reply::Ok, "the key is already watched");
 }
 
 #[test]
-fn lines_of_http_end_the_connection() {
+fn http_requests_close_the_connection() {
     for line in ["POST / HTTP/1.1", "post /", "Host: localhost:6379", "HOST:"] {
         for mut session in [session(), session().locked()] {
             let (text, closes) = answer(&mut session, line);

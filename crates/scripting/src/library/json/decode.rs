@@ -1,4 +1,4 @@
-//! Pure. `cjson.decode`. It takes more than JSON: strings of any bytes, and all numbers of C.
+//! Pure. `cjson.decode`. Beyond JSON, it accepts arbitrary bytes in strings, and C number syntax.
 
 use mlua::{Table, Value};
 
@@ -30,23 +30,23 @@ enum Token {
     Mark(u8),
     Scalar(Value),
     End,
-    /// What is wrong with it.
+    /// An invalid token, with the reason.
     Invalid(&'static str),
 }
 
-/// The functions that recurse do little else, so that the deepest value fits on the stack.
+/// The recursive methods keep their frames small, so that the deepest value fits on the stack.
 struct Decoder<'a> {
     call: &'a Call<'a>,
     settings: Settings,
     text: &'a [u8],
     token: Token,
-    /// Where the token is in the text.
+    /// The byte range of `token` in `text`.
     start: usize,
     end: usize,
 }
 
 impl<'a> Decoder<'a> {
-    /// Reads the value that begins with the token and is inside of so many tables.
+    /// Parses the value that starts at the current token and is nested in `depth` tables.
     fn value(&mut self, depth: usize) -> Result<Value, Failure> {
         let closer = match &self.token {
             Token::Scalar(value) => return Ok(value.clone()),
@@ -76,7 +76,7 @@ impl<'a> Decoder<'a> {
         Ok(self.call.lua.create_table()?)
     }
 
-    /// Moves to the next value of an object or array that has so many, and returns its key.
+    /// Advances to the next value of an object or array, after `n_values` others. Returns its key.
     fn next_key(&mut self, closer: u8, n_values: i64) -> Result<Option<Value>, Failure> {
         let is_array = closer == b']';
         self.advance()?;
@@ -161,7 +161,7 @@ impl<'a> Decoder<'a> {
         Ok((token.unwrap_or(Token::Invalid("invalid number")), text.len()))
     }
 
-    /// Reads a string from its opening quote on. An invalid token starts at its fault.
+    /// Reads a string, starting at its opening quote. On error, the token starts at the bad byte.
     fn string(&mut self) -> Result<Token, Abort> {
         let mut string = Buffer::new(self.call.bounds);
         self.end += 1;
@@ -197,7 +197,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// The character of one `\u` escape or of a surrogate pair, and how many bytes that takes.
+/// Decodes one `\u` escape or surrogate pair. Returns the character and the bytes consumed.
 fn unicode_escape(text: &[u8]) -> Option<(char, usize)> {
     let units = text.chunks(6).map_while(|escape| {
         let digits = escape.strip_prefix(br"\u").filter(|digits| digits.len() == 4)?;
@@ -221,7 +221,7 @@ fn strip_sign(text: &[u8]) -> &[u8] {
     if let [b'+' | b'-', rest @ ..] = text { rest } else { text }
 }
 
-/// Whether a text starts as numbers do in C, but not in JSON.
+/// Whether `text` starts with number syntax that is valid in C but not in JSON.
 fn is_number_of_c(text: &[u8]) -> bool {
     let unsigned = strip_sign(text);
     text.starts_with(b"+")
@@ -229,7 +229,7 @@ fn is_number_of_c(text: &[u8]) -> bool {
         || ["inf", "nan"].iter().any(|word| strip_word(unsigned, word).is_some())
 }
 
-/// How many bytes C's `strtod` takes from the start of a text.
+/// The number of bytes that C's `strtod` would consume from `text`.
 fn number_length(text: &[u8]) -> usize {
     let unsigned = strip_sign(text);
     let rest = strip_word(unsigned, "infinity")
@@ -240,14 +240,14 @@ fn number_length(text: &[u8]) -> usize {
     text.len() - rest.unwrap_or(text).len()
 }
 
-/// What follows the `(...)` that a NaN may have.
+/// Skips the `(...)` that may follow a NaN.
 fn strip_payload(text: &[u8]) -> Option<&[u8]> {
     let text = text.strip_prefix(b"(")?;
     let length = count(text, |byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     text.split_at(length).1.strip_prefix(b")")
 }
 
-/// What follows at least one digit, with or without a point, and an optional exponent.
+/// Skips at least one digit, an optional radix point and an optional exponent.
 fn strip_digits<'a>(text: &'a [u8], is_digit: fn(&u8) -> bool, exponent: &str) -> Option<&'a [u8]> {
     let (whole, rest) = text.split_at(count(text, is_digit));
     let (fraction, rest) = match rest {

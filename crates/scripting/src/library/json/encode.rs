@@ -1,4 +1,4 @@
-//! Pure. `cjson.encode`.
+//! Pure. `cjson.encode`, which serializes a Lua value as JSON.
 
 use mlua::{Table, Value};
 
@@ -18,7 +18,7 @@ fn cannot_serialise(kind: &str, reason: &str) -> Failure {
     Failure::error(format!("Cannot serialise {kind}: {reason}"))
 }
 
-/// The functions that recurse do little else, so that the deepest value fits on the stack.
+/// The recursive methods keep their frames small, so that the deepest value fits on the stack.
 struct Encoder<'a, 'b> {
     out: &'a mut Buffer<'b>,
     bounds: &'a Bounds,
@@ -26,7 +26,7 @@ struct Encoder<'a, 'b> {
 }
 
 impl Encoder<'_, '_> {
-    /// Writes a value that is inside of so many tables.
+    /// Writes a value that is nested in `depth` tables.
     fn value(&mut self, value: &Value, depth: usize) -> Result<(), Failure> {
         let Value::Table(table) = value else { return self.scalar(value) };
         match self.array_length(table, depth + 1)? {
@@ -54,7 +54,7 @@ impl Encoder<'_, '_> {
         Ok(self.out.push(if is_first { b"{}" } else { b"}" })?)
     }
 
-    /// The length of a table at this depth if it is written as an array.
+    /// Returns the table's length if it should be encoded as an array, or `None` for an object.
     fn array_length(&self, table: &Table, depth: usize) -> Result<Option<i32>, Failure> {
         let Settings { sparse_convert, sparse_ratio, sparse_safe, .. } = self.settings;
         if depth > self.settings.encode_max_depth as usize {
@@ -127,7 +127,7 @@ impl Encoder<'_, '_> {
         Ok(self.out.push(text.as_bytes())?)
     }
 
-    /// Bytes that are not ASCII pass unchanged, whether they are UTF-8 or not.
+    /// Writes `text` with JSON escapes. Non-ASCII bytes pass through, even invalid UTF-8.
     fn escaped(&mut self, text: &[u8]) -> Result<(), Abort> {
         let is_special = |byte: &u8| matches!(byte, 0..0x20 | b'"' | b'\\' | b'/' | 0x7f);
         for piece in text.split_inclusive(is_special) {
