@@ -1,27 +1,27 @@
-//! Pure. Elections after a power cut, where logs are synced once a second. A copy may then lack
-//! what it has confirmed, so a majority proves nothing. The longest log of all still has whatever
-//! any copy has applied.
+//! Pure. Restricts elections after a power cut under `everysec`. A replica may then have lost
+//! entries that it acknowledged, so a quorum of votes proves nothing. The most up-to-date log in
+//! the whole group still holds every entry that any replica has applied.
 
 use raft::eraftpb::{Message, MessageType};
 
 use crate::CopyId;
 use crate::id::share_host;
 
-/// The term and index of the last entry of a log. The greater one is of the longer log.
+/// The term and index of a log's last entry. The more up-to-date log compares greater.
 pub type LastEntry = (u64, u64);
 
-/// What a copy that may have forgotten knows of the others.
+/// The rest of the group, as seen by a replica that may have lost acknowledged entries.
 #[derive(Debug)]
 pub struct Amnesia {
-    /// The other copies that vote.
+    /// The other voters.
     pub voters: Vec<CopyId>,
-    /// The other copies that answer, whether they vote or not.
+    /// The last log entry of each other replica that is reachable, voter or not.
     pub logs: Vec<(CopyId, LastEntry)>,
 }
 
 impl Amnesia {
-    /// Whether that copy may send or take this message: it asks for votes, and gives its own, only
-    /// for the longest log.
+    /// Whether the replica may send or receive `message`. A vote request is allowed only if the
+    /// candidate's log is at least as up-to-date as the log of every voter.
     #[must_use]
     pub fn allows(&self, message: &Message) -> bool {
         use MessageType::{MsgRequestPreVote, MsgRequestVote};
@@ -30,7 +30,7 @@ impl Amnesia {
         }
         self.voters.iter().all(|voter| {
             let on_its_host = self.logs.iter().find(|(id, _)| share_host(*id, *voter));
-            // Where that is another copy the voter is lost, and its log with it.
+            // A different replica on the voter's host means that the voter and its log are lost.
             on_its_host
                 .is_some_and(|(id, last)| id != voter || *last <= (message.log_term, message.index))
         })
@@ -43,7 +43,7 @@ mod tests {
     use crate::copy_id;
 
     #[test]
-    fn only_the_longest_log_of_all_gets_votes() {
+    fn only_the_most_up_to_date_log_gets_votes() {
         let [b, c, new_on_c, on_d] = [(2, 1), (3, 1), (3, 2), (4, 1)].map(|(on, n)| copy_id(on, n));
         let of = |msg_type| Message { msg_type, log_term: 5, index: 70, ..Message::default() };
         for (logs, is_allowed) in [

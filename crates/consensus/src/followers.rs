@@ -1,5 +1,5 @@
-//! Pure. How far the other copies are behind the leader. That is counted in time: under load each
-//! lacks the last entries at any moment, and without load a dead one lacks none.
+//! Pure. Tracks how far followers lag behind the leader. Lag is measured in time, not in entries:
+//! under load every follower lacks the latest entries, and when idle even a dead one lacks none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,34 +9,34 @@ use raft::{Raft, Storage};
 use crate::CopyId;
 use crate::timing::MAX_LAG;
 
-/// Another copy, as the leader sees it.
+/// A follower or learner, as seen by the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Follower {
-    /// Which one.
+    /// The follower's id.
     pub id: CopyId,
-    /// Whether it counts in majorities.
+    /// Whether it is a voter rather than a learner.
     pub votes: bool,
-    /// For so long it has not shown that it has what was committed.
+    /// The age of the latest commit index that the follower is known to have reached.
     pub lag: Duration,
-    /// For how long it has kept up without a break; `None` while it does not.
+    /// How long the follower has been continuously in sync; `None` if it is lagging.
     pub complete_for: Option<Duration>,
 }
 
-/// What a leader has seen in its term.
+/// The lag of each follower during the leader's current term.
 #[derive(Debug, Default)]
 pub(crate) struct Followers(BTreeMap<CopyId, Pursuit>);
 
 #[derive(Debug)]
 struct Pursuit {
-    /// What was committed at some time, and that time.
+    /// The commit index that the follower must reach next, and when it was sampled.
     goal: (u64, Duration),
-    /// The time of the last goal that it has reached.
+    /// When the last goal that the follower reached was sampled.
     reached: Duration,
     complete_since: Option<Duration>,
 }
 
 impl Followers {
-    /// This copy has answered the leader.
+    /// Updates the lag of follower `id` after a response from it.
     pub(crate) fn heard<L: Storage>(&mut self, id: CopyId, raft: &Raft<L>, now: Duration) {
         if let (Some(pursuit), Some(progress)) = (self.0.get_mut(&id), raft.prs().get(id))
             && progress.matched >= pursuit.goal.0
@@ -49,7 +49,7 @@ impl Followers {
         }
     }
 
-    /// Takes note of the time, and of who belongs to the group.
+    /// Follows membership changes, and marks followers as lagging after [`MAX_LAG`].
     pub(crate) fn tick<L: Storage>(&mut self, raft: &Raft<L>, now: Duration) {
         self.0.retain(|id, _| raft.prs().get(*id).is_some());
         for (id, _) in raft.prs().iter().filter(|(id, _)| **id != raft.id) {

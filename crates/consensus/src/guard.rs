@@ -1,27 +1,27 @@
-//! Pure. Checks on messages from other replicas, where the library trusts them too far: it would
-//! panic, commit the wrong entries, or keep them (docs/adr/0015-raft-library.md).
+//! Pure. Validates messages from other replicas. Given a bad message, raft-rs can panic, or commit
+//! or retain the wrong entries (docs/adr/0015-raft-library.md).
 
 use planted::Bug;
 use raft::eraftpb::{Message, MessageType, SnapshotMetadata};
 use raft::{INVALID_ID, Raft, RaftLog, Storage};
 
-/// The largest term or index. The library adds to them without checking for overflow.
+/// The largest accepted term or index. raft-rs adds to them without checking for overflow.
 pub(crate) const MAX_NUMBER: u64 = u64::MAX / 2;
 
-/// A leader's message shows that this replica must not go on. What is left of it can be filled
-/// again as a new replica.
+/// A log inconsistency revealed by a message from the leader. The replica must stop; it can rejoin
+/// as a new replica through a snapshot transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LogFault {
-    /// It does not have what it has confirmed before, so its votes are worth nothing.
-    #[error("a copy has lost entries that it had confirmed")]
+    /// The replica has lost entries that it acknowledged, so its votes cannot be trusted.
+    #[error("the replica has lost entries that it acknowledged")]
     Forgotten,
-    /// It has applied entries that are not in the leader's log, so its data is wrong.
-    #[error("a copy has applied entries that the leader does not have")]
+    /// The replica has applied entries that are not in the leader's log, so its data is wrong.
+    #[error("the replica has applied entries that the leader does not have")]
     Diverged,
 }
 
-/// Whether the library can be given this message. Term 0 is its mark for local messages, and
-/// also the term that it reports for any index outside the log.
+/// Whether `message` is safe to pass to raft-rs, which uses term 0 both to mark local messages and
+/// as the term of any index outside the log.
 pub(crate) fn is_valid<L: Storage>(message: &Message, raft: &Raft<L>) -> bool {
     let is_from_peer = message.to == raft.id && ![raft.id, INVALID_ID].contains(&message.from);
     let largest = message.term.max(message.index).max(message.reject_hint);
@@ -35,7 +35,7 @@ pub(crate) fn is_valid<L: Storage>(message: &Message, raft: &Raft<L>) -> bool {
         }
         MessageType::MsgAppendResponse => is_in_log || message.reject || message.term != raft.term,
         MessageType::MsgSnapshot => is_valid_snapshot(message.get_snapshot().get_metadata()),
-        // A sole voter would lead at once, perhaps with entries that are not on disk yet.
+        // A sole voter would become leader at once, possibly with entries not yet on disk.
         MessageType::MsgTimeoutNow => !raft.prs().is_singleton(),
         _ => true,
     }
@@ -54,17 +54,17 @@ fn is_valid_snapshot(about: &SnapshotMetadata) -> bool {
         && !(members.auto_leave && members.voters_outgoing.is_empty())
 }
 
-/// Compares a message of the current leader with this replica's log, and takes out a commit index
-/// that may stand for other entries here.
+/// Checks a message from the current leader against the local log. Clears a heartbeat's commit
+/// index if the local entries up to that index might differ from the leader's.
 pub(crate) fn compare_logs<L: Storage>(
     message: &mut Message,
     log: &RaftLog<L>,
 ) -> Result<(), LogFault> {
     match message.msg_type {
-        // It names nothing as committed there that this copy has not confirmed.
+        // A heartbeat's commit index never exceeds what this replica has acknowledged.
         MessageType::MsgHeartbeat if message.commit > log.last_index() => Err(LogFault::Forgotten),
-        // A power cut can bring back entries that the confirmed ones had replaced. Only an entry of
-        // the leader's own term proves that the logs agree up to there.
+        // A power cut can bring back entries that acknowledged ones had replaced. Only an entry
+        // from the leader's own term proves that the logs match up to the commit index.
         MessageType::MsgHeartbeat if !log.match_term(message.commit, message.term) => {
             if !planted::is(Bug::HeartbeatCommitsBlindly) {
                 message.commit = 0;
@@ -80,7 +80,7 @@ fn contradicts_committed<L: Storage>(append: &Message, log: &RaftLog<L>) -> bool
     let last = append.entries.iter().take_while(|entry| entry.index <= log.committed).last();
     let (index, term) = last.map_or((append.index, append.log_term), |it| (it.index, it.term));
     if index + 1 < log.first_index() {
-        // That entry is compacted away, but terms never decrease along a log.
+        // The entry has been compacted, but terms never decrease along a log.
         return term > log.commit_info().1;
     }
     index <= log.committed && !log.match_term(index, term)

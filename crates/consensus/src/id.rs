@@ -1,11 +1,11 @@
-//! Pure. The names of copies.
+//! Pure. Replica ids.
 
-/// Names a copy within its group. It belongs to one disk for ever: a copy that lost its memory is
-/// another one.
+/// Identifies a replica within its group. An id is tied to the replica's stored state: a replica
+/// that loses that state rejoins under a new id.
 pub type CopyId = u64;
 
-/// The id of a new copy, on the host whose name has this checksum. A host has one copy of a server
-/// at most, so whoever meets this one knows that those before it there are lost.
+/// Builds the id of a new replica from the checksum of its host's name and a random number. A host
+/// runs at most one replica per shard, so a new id means that its earlier replicas are lost.
 #[must_use]
 pub fn copy_id(host: u32, random: u32) -> CopyId {
     u64::from(host) << u32::BITS | u64::from(random)

@@ -1,4 +1,4 @@
-//! Pure. Until when a leader may answer reads without asking the other copies.
+//! Pure. The leader lease, during which a leader serves reads without contacting a quorum.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -7,34 +7,34 @@ use planted::Bug;
 
 use crate::timing::LEASE;
 
-/// What a majority has confirmed, in one term.
+/// The leader's ReadIndex requests in one term, and the lease that they establish.
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     n_asked: u64,
-    /// Questions without an answer, and when they were asked.
+    /// The sequence number and send time of each unconfirmed request.
     asked: VecDeque<(u64, Duration)>,
-    /// When the last question was asked that a majority has answered.
+    /// The send time of the latest request that a quorum has confirmed.
     confirmed: Option<Duration>,
-    /// What was committed then.
+    /// The commit index at that time.
     committed: u64,
-    /// Another copy was told to take over, and may do so at any time.
+    /// Set once a leadership transfer has started, because it may complete at any later time.
     is_given_up: bool,
 }
 
 impl Lease {
-    /// A question to the other copies: its number.
+    /// Registers a ReadIndex request and returns its sequence number.
     pub(crate) fn ask(&mut self, now: Duration) -> u64 {
         self.n_asked += 1;
         self.asked.push_back((self.n_asked, now));
         self.n_asked
     }
 
-    /// When the others were asked last.
+    /// The send time of the latest request.
     pub(crate) fn asked_at(&self) -> Option<Duration> {
         self.asked.back().map(|(_, at)| *at).max(self.confirmed)
     }
 
-    /// A majority has answered this question, for which so much was committed.
+    /// Records that a quorum has confirmed request `number`, whose read index is `committed`.
     pub(crate) fn confirm(&mut self, number: u64, committed: u64, now: Duration) {
         while let Some(&(asked, at)) = self.asked.front()
             && asked <= number
@@ -45,23 +45,23 @@ impl Lease {
         self.committed = self.committed.max(committed);
     }
 
-    /// From now on, in this term, each read needs a question that was asked after it.
+    /// Revokes the lease for the rest of the term. Each read then needs a later ReadIndex request.
     pub(crate) fn give_up(&mut self) {
         self.is_given_up = !planted::is(Bug::LeaseDuringHandover);
     }
 
-    /// Whether a read that came at `asked` may be answered from what was applied.
+    /// Whether a read that arrived at the given time may be served from the applied state.
     pub(crate) fn covers(&self, asked: Duration, applied: u64, now: Duration) -> bool {
         self.confirmed(applied).is_some_and(|confirmed| asked <= confirmed)
             || self.until(applied).is_some_and(|until| now < until)
     }
 
-    /// Reads that came until then may be answered from what was applied, at any later time.
+    /// Reads that arrived by the returned time may be served from the applied state indefinitely.
     pub(crate) fn confirmed(&self, applied: u64) -> Option<Duration> {
         self.confirmed.filter(|_| applied >= self.committed)
     }
 
-    /// Until when any read may be answered from what was applied.
+    /// When the lease expires; `None` if there is none or `applied` is behind its read index.
     pub(crate) fn until(&self, applied: u64) -> Option<Duration> {
         self.confirmed(applied).filter(|_| !self.is_given_up).map(|confirmed| confirmed + LEASE)
     }

@@ -1,8 +1,8 @@
-//! Pure. The copies of one server. One of them leads: it answers for the server, and the others
-//! hold everything that it has acknowledged, so that each can go on in its place.
+//! Pure. Raft consensus among the replicas of one shard. The leader serves the shard's requests.
+//! Every write that it acknowledges is on a quorum, so another replica can take over.
 //!
-//! The library `raft` decides who leads and what is committed (docs/adr/0015-raft-library.md). Here
-//! is what it needs of a disk, when the leader may answer reads, and how a lost copy is replaced
+//! raft-rs implements elections and log replication (docs/adr/0015-raft-library.md). This crate
+//! adds the storage contract, leader leases and the replacement of lost replicas
 //! (docs/adr/0016-leases-and-identity-of-copies.md).
 
 mod amnesia;

@@ -1,5 +1,5 @@
-//! Pure. What a replica needs of its disk, and in which order it writes there. A crash may come
-//! between any two writes.
+//! Pure. The storage interface of a replica, and the order of its writes. A crash may occur between
+//! any two writes.
 
 use std::io;
 
@@ -9,59 +9,60 @@ use raft::eraftpb::{Entry, HardState, Snapshot};
 
 use crate::CopyId;
 
-/// The disk of a copy: tables, which hold what entries up to some index have changed, the log from
-/// there on, and for whom the copy has voted. As [`Storage`] it gives the members of the group and
-/// the commit index as the tables have them, and the tables as a [`Snapshot`]: its data says to
-/// another copy's host how to get them.
+/// The persistent state of a replica: a snapshot (the engine's tables) up to some index, the log
+/// after that index, and the term and vote.
 ///
-/// Whatever is found when the disk is opened has to be durable. After any error the state of the
+/// As [`Storage`], it reports the membership and commit index as of the snapshot. The data of a
+/// [`Snapshot`] describes how another replica's host can fetch the tables.
+///
+/// Everything found when the storage is opened must be durable. After any error the state of the
 /// disk is unknown, and the replica must stop.
 pub trait Log: Storage {
-    /// The last entry whose changes are in the tables.
+    /// The index of the last entry included in the snapshot.
     fn in_tables(&self) -> u64;
 
-    /// The indexes of the membership changes that the log held beyond the tables when the disk was
-    /// opened, in ascending order.
+    /// The indexes, in ascending order, of the membership changes that the log held after the
+    /// snapshot when the storage was opened.
     fn membership_changes(&self) -> Vec<u64>;
 
-    /// The index that was last given to [`Log::store_commit`], or 0.
+    /// The index last passed to [`Log::store_commit`], or 0.
     fn stored_commit(&self) -> u64;
 
-    /// Durably stores the term, and the vote in that term (0 for none).
+    /// Persists the term and the vote in that term (0 for none).
     fn store_vote(&mut self, term: u64, vote: CopyId) -> io::Result<()>;
 
-    /// Durably stores a commit index. The entries up to it have to be durable already.
+    /// Persists a commit index. The entries up to it must already be durable.
     fn store_commit(&mut self, index: u64) -> io::Result<()>;
 
-    /// Appends entries, which replace all from the index of the first one on. They are durable
-    /// afterwards unless the user has chosen `everysec`.
+    /// Appends entries, replacing any at or after the first one's index. They are durable on
+    /// return, except under `everysec`.
     fn append(&mut self, entries: &[Entry]) -> io::Result<()>;
 
     /// Makes the whole log durable.
     fn sync(&mut self) -> io::Result<()>;
 
-    /// Atomically and durably replaces the tables and the log with a snapshot. The disk has to be
-    /// opened again afterwards.
+    /// Atomically and durably replaces the tables and the log with a snapshot. The storage must be
+    /// reopened afterwards.
     fn install(&mut self, tables: &Snapshot) -> io::Result<()>;
 }
 
-/// What has to be on disk before a replica's answers are sent.
+/// The state that a replica must persist before it sends its responses.
 #[derive(Debug, Default)]
 pub struct Write {
-    /// The term and the vote, where either has changed. The commit index is not stored with them.
+    /// The term and vote, if either has changed. The commit index is not stored with them.
     pub state: Option<HardState>,
-    /// Tables of another copy, which take the place of all that was there.
+    /// A snapshot from the leader, which replaces the local tables and log.
     pub tables: Option<Snapshot>,
-    /// The first one takes its place in the log, and what followed there is gone.
+    /// Entries to append, replacing any at or after the first one's index.
     pub entries: Vec<Entry>,
 }
 
 impl Write {
-    /// Writes it. The term comes first, so that the disk never holds data of a later term. After
-    /// tables the replica has to start again, and the leader sends the entries anew.
+    /// Persists the write. The term goes first, so that the disk never holds data from a later
+    /// term. After a snapshot the replica must restart, and the leader resends the entries.
     ///
     /// # Errors
-    /// The disk has failed.
+    /// Returns any I/O error from `log`.
     pub fn store(&self, log: &mut impl Log) -> io::Result<()> {
         if let Some(state) = &self.state {
             log.store_vote(state.term, state.vote)?;
@@ -77,18 +78,18 @@ impl Write {
     }
 }
 
-/// The last membership change in the log that a starting replica knows to be committed, or 0. It
-/// needs that to ask the right voters; the leader tells it what else is committed.
+/// The index of the last membership change that is known at startup to be committed, or 0. The
+/// replica needs it to request votes from the right voters; the leader supplies the rest.
 pub(crate) fn committed_change(log: &impl Log) -> u64 {
     let (changes, stored) = (log.membership_changes(), log.stored_commit());
     if planted::is(Bug::CommitBeforeEntries) {
         return stored.min(log.last_index().unwrap_or_default());
     }
-    // Not the stored index itself: in directories of earlier releases it can cover entries that
-    // were about to be replaced.
+    // The stored index itself is not trusted: in data written by earlier releases it can cover
+    // entries that were about to be replaced.
     let known = changes.iter().rfind(|index| **index <= stored);
     // A leader proposes a change only after the previous one is committed. A replica that is two
-    // changes behind its own log could be elected by a quorum that the group has left behind.
+    // changes behind its own log could be elected by an obsolete quorum.
     let implied = changes.iter().nth_back(1).filter(|_| !planted::is(Bug::TwoChangesBehind));
     known.max(implied).copied().unwrap_or_default()
 }

@@ -1,6 +1,5 @@
-//! Pure. How a group comes to consist of the copies that there are. A new one takes the place of a
-//! lost one. First it only follows: if it counted at once, one more loss could stop the group until
-//! it has everything.
+//! Pure. Plans the membership changes that move a group to its desired replicas. A new replica
+//! joins as a learner: as a voter, one more failure could stall the group until it caught up.
 
 use std::collections::BTreeSet;
 
@@ -11,12 +10,12 @@ use raft::{Raft, Storage};
 use crate::CopyId;
 use crate::followers::Followers;
 
-/// Kind (1) and copy (8, big-endian).
+/// Size of one encoded change: type (1 byte) and replica id (8 bytes, big-endian).
 const CHANGE_BYTES: usize = 9;
 
-/// The next step towards a group of these copies, as the leader sees it; `None` while it has to
-/// wait, and after the last one. All voters change in one step: a group of two on the way from one
-/// to three would need both. Unless these `are_all`, they only come to follow.
+/// Returns the leader's next change towards the desired replicas, or `None` if it must wait or is
+/// done. All voters change in one step, by joint consensus, because an intermediate group of two
+/// would tolerate no failure. If the list is partial (`are_all` is false), only adds learners.
 pub(crate) fn next_step<L: Storage>(
     raft: &Raft<L>,
     followers: &Followers,
@@ -29,7 +28,7 @@ pub(crate) fn next_step<L: Storage>(
     }
     let members = raft.prs().conf().to_conf_state();
     if !members.voters_outgoing.is_empty() {
-        // The leader that began to change places did not end it.
+        // An earlier leader entered the joint configuration and did not leave it.
         return Some(ConfChangeV2::default());
     }
     let without = |all: &[CopyId], some: &[CopyId]| -> BTreeSet<CopyId> {
@@ -46,7 +45,7 @@ pub(crate) fn next_step<L: Storage>(
         new.iter().all(|id| followers.is_complete(*id)) || planted::is(Bug::VotesBeforeFull);
     let keeps_up = |id: &CopyId| *id == raft.id || followers.is_complete(*id);
     let weakens = gone.iter().any(keeps_up) && !copies.iter().all(keeps_up);
-    // A leader hands over before it goes.
+    // A leader must transfer leadership before it is removed.
     let may_go = !weakens && !gone.contains(&raft.id);
     let is_due = are_all && are_full && may_go && new.len() + gone.len() > 0;
     let added = new.into_iter().map(|id| (AddNode, id));
@@ -62,7 +61,7 @@ fn change(changes: impl IntoIterator<Item = (ConfChangeType, CopyId)>) -> ConfCh
     ConfChangeV2 { changes: singles.collect::<Vec<_>>().into(), ..ConfChangeV2::default() }
 }
 
-/// What an entry says beside the library's own form, which is not safe to read.
+/// Encodes a change for an entry's context. raft-rs's protobuf encoding is not safe to parse.
 pub(crate) fn encode(change: &ConfChangeV2) -> Vec<u8> {
     let singles = change.changes.iter();
     let encoded = singles.flat_map(|single| {
@@ -72,7 +71,7 @@ pub(crate) fn encode(change: &ConfChangeV2) -> Vec<u8> {
     encoded.collect()
 }
 
-/// `None` where that is no change.
+/// Decodes the output of [`encode`]. Returns `None` if `bytes` is malformed.
 pub(crate) fn decode(bytes: &[u8]) -> Option<ConfChangeV2> {
     let (singles, rest) = bytes.as_chunks::<CHANGE_BYTES>();
     let singles = singles.iter().map(|[kind, id @ ..]| {
@@ -90,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_read_as_it_was_written_and_nothing_else_is() {
+    fn a_change_round_trips_and_malformed_input_is_rejected() {
         let whole = change([(ConfChangeType::AddNode, 7), (ConfChangeType::RemoveNode, 1 << 60)]);
         let bytes = encode(&whole);
         assert_eq!(decode(&bytes), Some(whole));

@@ -1,22 +1,19 @@
-//! Pure. Messages between copies as bytes, since the library's own form is not safe to read from
-//! others. Numbers are big-endian.
+//! Pure. The wire format of Raft messages. raft-rs's protobuf encoding is not safe to parse from
+//! the network. Integers are big-endian; sizes in parentheses are in bytes.
 //!
-//! Kind (1) and whether it refuses (1); then, of 8 bytes each: to, from, term, term before the
-//! entries, index before them, commit, its term, and the hint of a refusal; the length of the
-//! context (1) and that.
+//! Header: type (1), reject flag (1); `to`, `from`, `term`, `log_term`, `index`, `commit`,
+//! `commit_term` and `reject_hint` (8 each); context length (1) and context.
 //!
-//! Entries follow up to the end. Of each: kind (1), the lengths of context and data (4 each), both.
-//! They follow each other, and a change of term is an entry as well: kind [`NEXT_TERM`] (1) and the
-//! term (8).
+//! An append continues with consecutive entries: type (1), context and data lengths (4 each),
+//! context, data. The first entry of a term is preceded by [`NEXT_TERM`] (1) and the term (8).
 //!
-//! A message with tables has their index and term (8 each), the voters, those that only follow,
-//! former voters and those that will only follow (their number (1) and 8 each), whether the group
-//! leaves former voters behind by itself (1), and up to the end how to get the tables.
+//! A snapshot continues with its index and term (8 each); the voters, learners, outgoing voters and
+//! next learners, each as a count (1) and ids (8 each); the auto-leave flag (1); and its data.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use raft::eraftpb::{ConfState, Entry, EntryType, Message, MessageType, Snapshot};
 
-/// What copies say to each other; everything else stays within one.
+/// The message types that replicas exchange. All other types are local to a replica.
 const KINDS: [MessageType; 10] = [
     MessageType::MsgAppend,
     MessageType::MsgAppendResponse,
@@ -32,18 +29,18 @@ const KINDS: [MessageType; 10] = [
 const ENTRY_KINDS: [EntryType; 2] = [EntryType::EntryNormal, EntryType::EntryConfChangeV2];
 const NEXT_TERM: u8 = 0xff;
 
-/// Bytes that are no message.
+/// An error from decoding a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MessageError {
-    /// It ends before it should.
-    #[error("a message of another copy is cut short")]
+    /// The input ends prematurely.
+    #[error("truncated Raft message")]
     Truncated,
-    /// Such a message is not sent, or not with entries.
-    #[error("a message of another copy has impossible content")]
+    /// The input has an unknown type, an invalid field or trailing bytes.
+    #[error("malformed Raft message")]
     Impossible,
 }
 
-/// The message as bytes.
+/// Encodes a Raft message.
 #[must_use]
 pub fn encode(message: &Message) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
@@ -101,7 +98,7 @@ fn put_members(bytes: &mut Vec<u8>, members: &ConfState) {
     bytes.put_u8(u8::from(members.auto_leave));
 }
 
-/// Who belongs to a group, as bytes.
+/// Encodes a group's membership.
 #[must_use]
 pub fn encode_members(members: &ConfState) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -109,19 +106,19 @@ pub fn encode_members(members: &ConfState) -> Vec<u8> {
     bytes
 }
 
-/// Reads what [`encode_members`] gave.
+/// Decodes the output of [`encode_members`].
 ///
 /// # Errors
-/// It is something else.
+/// Fails if `bytes` is truncated or malformed.
 pub fn decode_members(mut bytes: Bytes) -> Result<ConfState, MessageError> {
     let members = take_members(&mut bytes)?;
     if bytes.has_remaining() { Err(MessageError::Impossible) } else { Ok(members) }
 }
 
-/// Reads what [`encode`] gave.
+/// Decodes the output of [`encode`].
 ///
 /// # Errors
-/// It is something else.
+/// Fails if `bytes` is truncated or malformed.
 pub fn decode(mut bytes: Bytes) -> Result<Message, MessageError> {
     let cut = |_| MessageError::Truncated;
     let kind = bytes.try_get_u8().map_err(cut)?;

@@ -1,7 +1,7 @@
-//! Pure. A commit needs the leader and one other copy. While entries follow each other closely, the
-//! quicker copy gets each at once. The other gets many together, and syncs once for all of them.
+//! Pure. Batches appends to the slower follower. A commit needs only the leader and one follower,
+//! so under load the faster follower gets each entry at once, and the other syncs once per batch.
 //!
-//! To the library that is a slow network, so nothing but speed depends on it
+//! To Raft this looks like a slow network, so it cannot affect safety
 //! (docs/adr/0020-pacing-the-third-copy.md).
 
 use std::collections::BTreeMap;
@@ -13,17 +13,17 @@ use raft::{Raft, Storage};
 use crate::CopyId;
 use crate::timing::{HEDGE, PACE};
 
-/// Messages with entries that another copy has not answered.
+/// Maximum number of unacknowledged appends to one follower.
 pub(crate) const MAX_UNANSWERED: usize = 32;
-/// So many entries do not wait for more. The library takes them for sent, and would soon pause.
+/// Entry count that flushes a batch. raft-rs counts held appends as in flight and would soon pause.
 pub(crate) const MAX_HELD: usize = MAX_UNANSWERED / 2;
-/// Nor do entries of so many bytes.
+/// Size of the entries that flushes a batch.
 pub(crate) const MAX_HELD_BYTES: usize = 256 << 10;
 
-/// See the module.
+/// The appends that a leader is holding back, per follower.
 #[derive(Debug, Default)]
 pub(crate) struct Pacing {
-    /// The copy that was the first to confirm the newest entry. `None` where each may be needed.
+    /// The follower that first acknowledged the newest entry. `None` disables batching.
     quickest: Option<CopyId>,
     outboxes: BTreeMap<CopyId, Outbox>,
 }
@@ -31,7 +31,7 @@ pub(crate) struct Pacing {
 #[derive(Debug, Default)]
 struct Outbox {
     held: Option<Held>,
-    /// [`PACE`] after the last entries were sent.
+    /// [`PACE`] after the previous batch was sent.
     rests_until: Duration,
 }
 
@@ -39,12 +39,12 @@ struct Outbox {
 struct Held {
     append: Message,
     n_bytes: usize,
-    /// Since when some of its entries wait for the quickest copy to confirm them.
+    /// Since when the batch has held entries that the fastest follower has not acknowledged.
     unconfirmed_since: Option<Duration>,
 }
 
 impl Pacing {
-    /// This copy has answered the leader.
+    /// Updates the fastest follower after a response from `id`.
     pub(crate) fn heard<L: Storage>(&mut self, id: CopyId, raft: &Raft<L>) {
         let matched = |id| raft.prs().get(id).map(|progress| progress.matched);
         if raft.prs().iter().len() != 3 || !raft.prs().conf().learners().is_empty() {
@@ -58,7 +58,7 @@ impl Pacing {
         }
     }
 
-    /// What is sent now, of these messages and of those that were held. A copy gets them in order.
+    /// Returns the new and held messages that should be sent now, in order for each follower.
     pub(crate) fn pass(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
         let mut sent = Vec::new();
         for message in messages {
@@ -81,14 +81,14 @@ impl Pacing {
         sent
     }
 
-    /// When the next of the held messages is to be sent.
+    /// When the next batch is due.
     pub(crate) fn next_due(&self) -> Option<Duration> {
         self.outboxes.values().filter_map(Outbox::due).min()
     }
 }
 
 impl Outbox {
-    /// Gives what was held before, where these entries do not follow on it.
+    /// Adds `append` to the batch. If there is a gap, starts a new batch and returns the old one.
     fn hold(&mut self, append: Message, now: Duration) -> Option<Message> {
         let n_bytes = append.entries.iter().map(|entry| entry.data.len()).sum();
         let end = |held: &Held| (held.append.term, last_index(&held.append));

@@ -1,4 +1,4 @@
-//! Pure. Who waits for entries that a leader has proposed.
+//! Pure. Matches committed entries to the callers that are waiting for them.
 
 use std::collections::VecDeque;
 
@@ -7,8 +7,8 @@ use raft::eraftpb::Entry;
 
 use crate::Proposed;
 
-/// Those who wait, in the order of their entries. A server has executed each write on top of all
-/// before it. So after an entry that was refused, or lost its place, nobody is released any more.
+/// The waiters for a leader's proposals, in log order. Each write is executed on top of all earlier
+/// ones, so once a proposal is rejected or overwritten, no later waiter is released.
 #[derive(Debug)]
 pub struct Proposals<T>(VecDeque<(Option<Proposed>, T)>);
 
@@ -19,12 +19,12 @@ impl<T> Default for Proposals<T> {
 }
 
 impl<T> Proposals<T> {
-    /// Somebody waits for an entry; `None` where it was refused.
+    /// Queues a waiter for a proposal. `proposed` is `None` if the proposal was rejected.
     pub fn push(&mut self, proposed: Option<Proposed>, waiter: T) {
         self.0.push_back((proposed, waiter));
     }
 
-    /// Who has waited for this entry, which is committed and applied.
+    /// Returns the waiter for `entry`, if any. The entry must be committed and applied.
     pub fn release(&mut self, entry: &Entry) -> Option<T> {
         let first = self.0.front()?.0?;
         let is_own = first.term == entry.term || planted::is(Bug::DeposedLeaderFinishes);

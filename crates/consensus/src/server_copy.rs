@@ -1,5 +1,5 @@
-//! Pure. One copy of a server. Its host tells it the time and what others send, writes to disk what
-//! it says, and applies what is committed.
+//! Pure. One replica of a shard, wrapping a raft-rs node. The caller supplies the time and incoming
+//! messages, drives the writes, sends outgoing messages and applies committed entries.
 
 use std::io;
 use std::time::Duration;
@@ -18,65 +18,65 @@ use crate::timing::{
 };
 use crate::{CopyId, members};
 
-/// Bytes of entries in a message, at least one entry.
+/// Limit on the size of the entries in one message. A single entry may exceed it.
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
-/// Bytes of entries that are applied at once, at least one entry.
+/// Limit on the size of the entries applied in one batch. A single entry may exceed it.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 
-/// Where a proposed entry will be, if it is committed. Another entry that is committed at this
-/// index has another term, and takes its place.
+/// The log position of a proposal. If an entry with a different term is committed at this index,
+/// the proposal has been overwritten.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Proposed {
-    /// Its place in the log.
+    /// The entry's index.
     pub index: u64,
-    /// The term of the leader.
+    /// The term of the leader that proposed it.
     pub term: u64,
 }
 
-/// Why a copy cannot take part.
+/// An error from starting a replica.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// It is not such a log.
-    #[error("the log of a copy cannot be used: {0}")]
+    /// The log is unreadable or invalid.
+    #[error("the replica's log is unusable: {0}")]
     Log(#[from] raft::Error),
-    /// The disk failed.
-    #[error("the log of a copy cannot be written: {0}")]
+    /// A write to the log failed.
+    #[error("cannot write the replica's log: {0}")]
     Write(#[from] io::Error),
 }
 
-/// See the module.
+/// One member of a Raft group.
 ///
-/// Its host calls [`ServerCopy::begin_write`] once it has told what there is, and again after each
-/// [`ServerCopy::end_write`], until there is nothing to write.
+/// After supplying input, the caller alternates [`ServerCopy::begin_write`] and
+/// [`ServerCopy::end_write`] until there is nothing left to write.
 pub struct ServerCopy<L: Log> {
     node: RawNode<L>,
-    /// Until then it votes for nobody, since a leader's lease may rest on its answer. The library
-    /// has such a rule too, but drops it at any message of a later term.
+    /// The replica grants no vote before this time, because a leader's lease may depend on that.
+    /// raft-rs has a similar rule, but drops it on any message from a later term.
     promised_until: Duration,
     ticked: Duration,
     /// The term and the vote on disk.
     stored_vote: (u64, CopyId),
-    /// The leader's last append showed that entries are missing here.
+    /// Whether the leader's last append showed that the local log is missing entries.
     lacks_entries: bool,
-    /// Both begin anew each time that this copy does not lead.
+    /// Reset, along with `followers`, whenever this replica is not the leader.
     lease: Lease,
     followers: Followers,
     pacing: Pacing,
 }
 
-/// A write that is under way, with what has to wait for it.
+/// A write in progress, with the messages and committed entries that depend on it.
 pub struct Writing {
-    /// What is written.
+    /// The state to persist.
     pub write: Write,
     ready: Ready,
 }
 
 impl<L: Log> ServerCopy<L> {
-    /// Starts a copy with the disk that it had. Gives what is known to be committed beyond its
-    /// tables. `now` is the time of a clock that goes on while the machine sleeps.
+    /// Starts a replica from its stored state, and returns it with the entries after the snapshot
+    /// that are known to be committed. `now` must come from a clock that counts system suspend.
     ///
     /// # Errors
-    /// The log cannot be read or written.
+    /// Fails if the log cannot be read or written.
     pub fn start(id: CopyId, log: L, now: Duration) -> Result<(Self, Vec<Entry>), StartError> {
         let config = Config {
             id,
@@ -85,7 +85,7 @@ impl<L: Log> ServerCopy<L> {
             max_size_per_msg: MAX_MESSAGE_BYTES,
             max_inflight_msgs: MAX_UNANSWERED,
             max_committed_size_per_ready: MAX_APPLIED_BYTES,
-            // They learn it with the next entries, or with the next sign of life.
+            // Followers get the commit index with the next append or heartbeat.
             skip_bcast_commit: true,
             check_quorum: true,
             pre_vote: true,
@@ -97,7 +97,7 @@ impl<L: Log> ServerCopy<L> {
         let mut node = RawNode::new(&config, log, &logger)?;
         node.raft.raft_log.commit_to(committed_change);
         let mut copy = Self {
-            // It may have confirmed a leader just before it was started, and does not know that.
+            // Before the restart it may have confirmed a lease that is still running.
             promised_until: if planted::is(Bug::VoteAfterStart) { now } else { now + PROMISE },
             ticked: now,
             stored_vote: (node.raft.term, node.raft.vote),
@@ -108,49 +108,48 @@ impl<L: Log> ServerCopy<L> {
             node,
         };
         copy.choose_timeout();
-        // Only then it knows who belongs to the group.
+        // The membership is only known once the committed entries have been applied.
         let mut committed = Vec::new();
         while let Some((writing, _)) = copy.begin_write() {
             committed.extend(copy.end_write(writing, now)?.1);
         }
         if copy.voters() == [id] {
-            // Nobody else can, so there is nothing to wait for.
+            // A sole voter need not wait for an election timeout.
             copy.node.campaign()?;
         }
         Ok((copy, committed))
     }
 
-    /// The last entry that was given to be applied.
+    /// The index of the last entry returned for applying.
     pub fn applied(&self) -> u64 {
         self.node.raft.raft_log.applied
     }
 
-    /// Who belongs to the group after these entries, which were given last; `None` where they have
-    /// not changed that.
+    /// Returns the membership if `committed`, the latest batch of committed entries, changed it.
     pub fn members_after(&self, committed: &[Entry]) -> Option<ConfState> {
         let changes = committed.iter().any(|it| it.entry_type != EntryType::EntryNormal);
         changes.then(|| self.members())
     }
 
-    /// Who belongs to the group after [`ServerCopy::applied`], for tables that are written now.
+    /// The membership as of [`ServerCopy::applied`], to be stored with a snapshot taken now.
     pub fn members(&self) -> ConfState {
         self.node.raft.prs().conf().to_conf_state()
     }
 
-    /// The copies that vote, in order, as far as this one knows; none while that changes.
+    /// The sorted ids of the voters known to this replica; empty during joint consensus.
     pub fn voters(&self) -> Vec<CopyId> {
         let mut members = self.members();
         members.voters.sort_unstable();
         if members.voters_outgoing.is_empty() { members.voters } else { Vec::new() }
     }
 
-    /// Takes the next step towards a group of exactly these copies, each of which is there. To be
-    /// called now and then, by whichever copy leads, until [`ServerCopy::voters`] names them.
+    /// Proposes the next membership change towards exactly these replicas, which must all exist.
+    /// Call it periodically on the leader until [`ServerCopy::voters`] returns them.
     pub fn settle(&mut self, copies: &[CopyId]) {
         self.step_towards(copies, true);
     }
 
-    /// The same where only some of the copies are known: they are filled, and the voters stay.
+    /// Adds these replicas as learners, so that they catch up, and leaves the voters unchanged.
     pub fn prepare(&mut self, copies: &[CopyId]) {
         self.step_towards(copies, false);
     }
@@ -160,57 +159,57 @@ impl<L: Log> ServerCopy<L> {
             && let Some(change) =
                 members::next_step(&self.node.raft, &self.followers, copies, are_all)
         {
-            // Refused while the leadership is handed over; the next call tries again.
+            // This fails during a leadership transfer; the next call retries.
             let _ = self.node.propose_conf_change(members::encode(&change), change);
         }
     }
 
-    /// Its own name.
+    /// This replica's id.
     pub fn id(&self) -> CopyId {
         self.node.raft.id
     }
 
-    /// The disk of this copy.
+    /// This replica's storage.
     pub fn log(&mut self) -> &mut L {
         self.node.mut_store()
     }
 
-    /// The copy that leads, as far as this one knows.
+    /// The current leader, if known.
     pub fn leader(&self) -> Option<CopyId> {
         Some(self.node.raft.leader_id).filter(|leader| *leader != 0)
     }
 
-    /// That of the leader that this copy knows of, or of a vote.
+    /// This replica's current term.
     pub fn term(&self) -> u64 {
         self.node.raft.term
     }
 
-    /// The other copies, where this one leads.
+    /// The state of the other replicas; empty unless this replica is the leader.
     pub fn followers(&self, now: Duration) -> Vec<Follower> {
         self.followers.all(&self.members().voters, now)
     }
 
-    /// Whether this copy leads, as far as it knows.
+    /// Whether this replica considers itself the leader.
     pub fn leads(&self) -> bool {
         self.node.raft.state == StateRole::Leader
     }
 
-    /// Another copy can be reached again. What it has missed does not wait for the next heartbeat.
+    /// Sends heartbeats at once, so that a peer that has just reconnected catches up without delay.
     pub fn reached(&mut self) {
         self.node.ping();
     }
 
-    /// Whether it has all that the present leader is known to have committed, which includes all of
-    /// earlier terms.
+    /// Whether this replica has every entry that the current leader is known to have committed,
+    /// which includes all committed entries from earlier terms.
     pub fn has_caught_up(&self) -> bool {
         let keeps_up = self.leads() || (self.leader().is_some() && !self.lacks_entries);
         keeps_up && self.node.raft.commit_to_current_term()
     }
 
-    /// Takes note of the time. To be called at least once a [`TICK`].
+    /// Advances the replica's timers to `now`. Must be called at least once per [`TICK`].
     pub fn tick(&mut self, now: Duration) {
-        // While it stood still itself it could hear nobody, so that is no silence of others. To
-        // count less time is always safe: leases go by the clock.
+        // A pause of this process must not count as silence from its peers. Dropping ticks is
+        // always safe, because leases are measured by the clock.
         self.ticked = self.ticked.max(now.saturating_sub(HEARTBEAT_TICKS * TICK));
         while self.ticked + TICK <= now {
             self.ticked += TICK;
@@ -228,13 +227,13 @@ impl<L: Log> ServerCopy<L> {
         }
     }
 
-    /// Takes a message from another copy.
+    /// Handles a message from another replica. Invalid messages are ignored.
     ///
     /// # Errors
-    /// The message shows that this copy's log is wrong, and it must end.
+    /// Fails if the message shows that the local log is inconsistent. The replica must then stop.
     pub fn receive(&mut self, mut message: Message, now: Duration) -> Result<(), LogFault> {
         use MessageType::{MsgAppend, MsgHeartbeat, MsgSnapshot};
-        // Else time that passed before it would count as silence after it.
+        // Tick first, or time that passed before the message would count as silence after it.
         self.tick(now);
         let (kind, from, raft) = (message.msg_type, message.from, &self.node.raft);
         if !guard::is_valid(&message, raft) || self.would_break_promise(&message, now) {
@@ -249,7 +248,7 @@ impl<L: Log> ServerCopy<L> {
             }
         }
         let needed = message.index.max(message.commit);
-        // Of an earlier term, or from a copy that is gone.
+        // A message that raft-rs rejects, such as a response from a removed replica, is dropped.
         let _ = self.node.step(message);
         if is_from_leader && kind == MsgAppend {
             self.lacks_entries = self.node.raft.raft_log.last_index() < needed;
@@ -264,17 +263,17 @@ impl<L: Log> ServerCopy<L> {
 
     fn would_break_promise(&self, message: &Message, now: Duration) -> bool {
         use MessageType::{MsgRequestPreVote, MsgRequestVote};
-        // A leader gives up its lease before it has another copy ask.
+        // A leader revokes its lease before it starts a transfer, so that election is safe.
         let is_handover = message.context == raft::CAMPAIGN_TRANSFER;
         let asks_for_vote = matches!(message.msg_type, MsgRequestVote | MsgRequestPreVote);
         asks_for_vote && now < self.promised_until && !is_handover
     }
 
-    /// Proposes an entry, which must not be empty. `None` where this copy does not lead, is about
-    /// to hand over, or has proposed too much.
+    /// Proposes an entry, which must not be empty. Returns `None` if this replica is not the leader
+    /// or raft-rs drops the proposal, as it does during a leadership transfer.
     pub fn propose(&mut self, entry: Vec<u8>) -> Option<Proposed> {
         if !self.leads() {
-            // The library would send it to the leader, and nobody would know what came of it.
+            // raft-rs would forward the proposal to the leader, and its outcome would be unknown.
             return None;
         }
         self.node.propose(Vec::new(), entry).ok()?;
@@ -282,8 +281,8 @@ impl<L: Log> ServerCopy<L> {
         Some(Proposed { index: raft.raft_log.last_index(), term: raft.term })
     }
 
-    /// Has the leadership given to another copy once that has all entries. Nothing is proposed
-    /// meanwhile.
+    /// Starts a leadership transfer to `to`, which takes over once it has all entries. Proposals
+    /// are rejected in the meantime.
     pub fn hand_over(&mut self, to: CopyId) {
         if self.leads() {
             self.lease.give_up();
@@ -291,40 +290,40 @@ impl<L: Log> ServerCopy<L> {
         }
     }
 
-    /// The host has sent tables to a copy, or could not. Until it says so, nothing else is sent
-    /// there.
+    /// Reports whether a snapshot transfer to `to` succeeded. Replication to that replica is paused
+    /// until this is called.
     pub fn tables_sent(&mut self, to: CopyId, have_arrived: bool) {
         let status = if have_arrived { SnapshotStatus::Finish } else { SnapshotStatus::Failure };
         self.node.report_snapshot(to, status);
     }
 
-    /// Whether a read that came at `asked` may be answered now, from what was applied so far. Where
-    /// not, it may be soon: see [`ServerCopy::confirm`].
+    /// Whether a read that arrived at the given time may now be served from the applied state. If
+    /// not, [`ServerCopy::confirm`] can make it eligible.
     pub fn may_answer(&self, asked: Duration, now: Duration) -> bool {
         let is_covered = self.lease.covers(asked, self.applied(), now);
         self.leads() && (is_covered || planted::is(Bug::ReadWithoutLease))
     }
 
-    /// Until when reads may be answered without asking again, from what is applied.
+    /// Until when reads may be served from the applied state; `None` without a lease.
     pub fn answers_until(&self) -> Option<Duration> {
         if self.leads() { self.lease.until(self.applied()) } else { None }
     }
 
-    /// Reads that came until then may be answered from what is applied, without any lease.
+    /// Reads that arrived by the returned time may be served from the applied state, with no lease.
     pub fn confirmed_at(&self) -> Option<Duration> {
         self.lease.confirmed(self.applied()).filter(|_| self.leads())
     }
 
-    /// Asks the other copies whether this one still leads, for reads that came before.
+    /// Sends a ReadIndex request, which confirms leadership for earlier reads and renews the lease.
     pub fn confirm(&mut self, now: Duration) {
-        // Before that nobody would answer.
+        // raft-rs drops the request until the leader has committed an entry in its term.
         if self.leads() && self.node.raft.commit_to_current_term() {
             let number = self.lease.ask(now);
             self.node.read_index(number.to_be_bytes().to_vec());
         }
     }
 
-    /// The next write, if there is anything to do. Gives the messages that need not wait for it.
+    /// Returns the next write, if there is work to do, and the messages that may be sent before it.
     pub fn begin_write(&mut self) -> Option<(Writing, Vec<Message>)> {
         if !self.node.has_ready() {
             return None;
@@ -349,12 +348,12 @@ impl<L: Log> ServerCopy<L> {
         Some((Writing { write, ready }, messages))
     }
 
-    /// Writes, which takes as long as the disk does. Gives the messages that had to wait for that,
-    /// and the entries that are committed, to be applied at once; some may be empty. Not for a
-    /// write with tables: the host calls [`Write::store`] for that, and starts the copy again.
+    /// Performs the write, blocking on the disk. Returns the messages that were waiting for it and
+    /// the committed entries, some possibly empty, which the caller must apply at once. For a write
+    /// with a snapshot, call [`Write::store`] instead and restart the replica.
     ///
     /// # Errors
-    /// Nobody knows what is on disk: the copy must not go on.
+    /// After an error the state of the disk is unknown, and the replica must stop.
     pub fn end_write(
         &mut self,
         writing: Writing,
@@ -376,7 +375,7 @@ impl<L: Log> ServerCopy<L> {
             (self.lease, self.followers) = Default::default();
         }
         if !reads.is_empty() && !self.members().voters.contains(&self.id()) {
-            // It is about to be removed, and a sole voter that remains waits for nobody.
+            // This leader is being removed, and a sole remaining voter would ignore its lease.
             self.lease.give_up();
         }
         for read in reads {
@@ -386,19 +385,19 @@ impl<L: Log> ServerCopy<L> {
         Ok((messages, committed))
     }
 
-    /// Which of these messages, and of earlier ones, are to be sent now. Entries may wait for a
-    /// copy that commits do not need: until [`ServerCopy::next_due`].
+    /// Returns the new and held messages that should be sent now. Appends to a follower that is not
+    /// needed for commits may be held until [`ServerCopy::next_due`].
     pub fn pace(&mut self, messages: Vec<Message>, now: Duration) -> Vec<Message> {
         self.pacing.pass(messages, now)
     }
 
-    /// When [`ServerCopy::pace`] has more to send.
+    /// When [`ServerCopy::pace`] will next release held messages.
     pub fn next_due(&self) -> Option<Duration> {
         self.pacing.next_due()
     }
 
-    /// A copy that forgot a change at a restart would ask the wrong ones for their votes. So it is
-    /// on disk that the change is committed before anybody hears of this copy again.
+    /// Applies committed membership changes and persists the commit index before anything more is
+    /// sent. A replica that forgot a change on restart would request votes from the wrong voters.
     fn apply_members(&mut self, committed: &[Entry]) -> io::Result<()> {
         let changes = committed.iter().filter(|it| it.entry_type == EntryType::EntryConfChangeV2);
         let mut has_changed = false;
@@ -411,8 +410,8 @@ impl<L: Log> ServerCopy<L> {
             return Ok(());
         }
         let raft = &mut self.node.raft;
-        // It has inherited its own removal from an earlier leader. The library would let it lead
-        // on, confirm reads without a quorum, and panic at the next commit.
+        // This leader has committed its own removal, proposed by an earlier leader. raft-rs would
+        // let it keep leading, confirm reads without a quorum, and panic at the next commit.
         if raft.state == StateRole::Leader
             && !raft.promotable()
             && !planted::is(Bug::RemovedLeaderStays)
@@ -425,8 +424,8 @@ impl<L: Log> ServerCopy<L> {
         self.log().store_commit(committed)
     }
 
-    /// The library would draw it by chance. Here the copies take turns, term by term, which is also
-    /// the same whenever a history is repeated.
+    /// Replaces raft-rs's random election timeout with one that rotates among the voters by term.
+    /// This avoids split votes and keeps simulations deterministic.
     fn choose_timeout(&mut self) {
         let raft = &mut self.node.raft;
         let voters = raft.prs().conf().voters();

@@ -1,4 +1,4 @@
-//! Pure. When a leader resigns although the others would keep it, and who follows it.
+//! Pure. Decides when a leader transfers leadership voluntarily, and to which replica.
 
 use std::fmt;
 
@@ -8,43 +8,44 @@ use serde::{Deserialize, Serialize};
 use crate::timing::CALM;
 use crate::{CopyId, Follower};
 
-/// What makes a copy a poor leader.
+/// A health problem that makes a replica unsuitable as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trouble {
-    /// Its process was asked to end.
+    /// The process is shutting down.
     Stopping,
-    /// A read has waited for the disk for a second.
+    /// A disk read has been blocked for a second.
     DiskHangs,
-    /// Only the reserve is left.
+    /// Only the reserved disk space is left.
     DiskFull,
-    /// A read has failed.
+    /// A disk read has failed.
     Unreadable,
 }
 
-/// Why a leader resigns.
+/// The reason for a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Resignation {
-    /// Another copy is better off.
+    /// The leader is unhealthy.
     Trouble(Trouble),
-    /// Its host is to have no copy of this server.
+    /// The leader is not among the shard's desired replicas.
     Unwanted,
-    /// The preferred copy has been well for a while. So each host has its share of the work.
+    /// The preferred replica is stable again. Returning leadership to it balances load across
+    /// hosts.
     Preferred,
 }
 
-/// How well a copy is suited to lead.
+/// How suitable a replica is as leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fitness {
-    /// As it says itself.
+    /// The health problem that the replica reports, if any.
     pub trouble: Option<Trouble>,
-    /// Its place among the copies that are wanted; the first one is preferred.
+    /// The position among the desired replicas, where 0 is the preferred leader; `None` if absent.
     pub rank: Option<usize>,
 }
 
-/// Why a leader resigns now, given the copies that it reaches.
+/// Returns why the leader should transfer leadership now, if it should, given its reachable peers.
 #[must_use]
 pub fn resignation(own: Fitness, others: &[(Follower, Fitness)]) -> Option<Resignation> {
-    // One that is not wanted would hand the leadership straight back.
+    // A replica that is about to be removed would transfer leadership straight back.
     let wanted = || candidates(others).filter(|(_, fitness)| fitness.rank.is_some());
     let well = || wanted().filter(|(_, fitness)| fitness.trouble.is_none());
     if let Some(trouble) = own.trouble
@@ -61,20 +62,20 @@ pub fn resignation(own: Fitness, others: &[(Follower, Fitness)]) -> Option<Resig
     is_back.then_some(Resignation::Preferred)
 }
 
-/// Whether the leader's copy may be emptied: two others are well, and a majority without it.
+/// Whether the leader's data may be discarded: two other voters are healthy and in sync.
 #[must_use]
 pub fn is_spare(others: &[(Follower, Fitness)]) -> bool {
     candidates(others).filter(|(_, fitness)| fitness.trouble.is_none()).count() >= 2
 }
 
-/// Who is to lead next.
+/// Chooses the target of a leadership transfer.
 #[must_use]
 pub fn successor(others: &[(Follower, Fitness)]) -> Option<CopyId> {
     let order = |it: &Fitness| (it.rank.is_none(), it.trouble.is_some(), it.rank);
     candidates(others).min_by_key(|(_, fitness)| order(fitness)).map(|(follower, _)| follower.id)
 }
 
-/// Nobody is served while a successor catches up, so one that lags is none.
+/// Excludes lagging replicas, because the shard is unavailable while a transfer target catches up.
 fn candidates(others: &[(Follower, Fitness)]) -> impl Iterator<Item = &(Follower, Fitness)> {
     others.iter().filter(|(follower, fitness)| {
         let keeps_up = follower.complete_for.is_some() || planted::is(Bug::LaggingSuccessor);
@@ -97,8 +98,8 @@ impl fmt::Display for Resignation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Trouble(trouble) => trouble.fmt(f),
-            Self::Unwanted => f.write_str("its host is to have no copy of this server"),
-            Self::Preferred => f.write_str("the server's own host is well again"),
+            Self::Unwanted => f.write_str("its host should no longer have a replica of this shard"),
+            Self::Preferred => f.write_str("the preferred replica is healthy again"),
         }
     }
 }

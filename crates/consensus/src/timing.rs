@@ -1,38 +1,38 @@
-//! Pure. How long copies wait for each other.
+//! Pure. Election, lease and replication timing.
 //!
-//! A copy that has heard from a leader votes for nobody else for [`PROMISE`]. So a leader
-//! that a majority has confirmed is the only one for that time, counted from when it asked.
+//! After a message from the leader, a replica grants no vote for [`PROMISE`]. A leader confirmed by
+//! a quorum is therefore the only leader for that long, measured from when it sent the request.
 
 use std::time::Duration;
 
-/// The least time that makes a difference.
+/// The resolution of Raft's logical clock.
 pub const TICK: Duration = Duration::from_millis(50);
-/// The library's election timeout. A leader steps down if no quorum has answered for so long.
+/// raft-rs's election timeout. A leader steps down if no quorum has responded for this long.
 pub(crate) const ELECTION_TICKS: u32 = 20;
-/// For so long after it has heard from a leader, a copy votes for nobody else.
+/// How long a replica refuses to vote after a message from the leader.
 pub(crate) const PROMISE: Duration = TICK.saturating_mul(ELECTION_TICKS);
-/// After so many the first, second and third copy want to lead: when the others are free to vote,
-/// and so far apart that they do not split the votes.
+/// The election timeouts of the three voters: long enough that the others are free to vote, and
+/// staggered to avoid split votes.
 pub(crate) const CAMPAIGN_TICKS: [usize; 3] = [22, 25, 28];
-/// So much faster time passes for a copy whose pre-vote found no majority. That disturbs nobody,
-/// and the others may have been bound for just a moment longer.
+/// Tick multiplier for a pre-candidate, so that it retries sooner. Pre-votes are not disruptive,
+/// and the other replicas may have been only moments away from being free to vote.
 pub(crate) const PRE_VOTE_HASTE: usize = 4;
-/// Between two signs of life of a leader.
+/// The heartbeat interval.
 pub(crate) const HEARTBEAT_TICKS: u32 = 4;
-/// How often a leader has itself confirmed. Before its lease ends it may miss a few answers.
+/// The lease renewal interval. A few renewals can fail before the lease expires.
 pub(crate) const CONFIRM_EACH: Duration = Duration::from_millis(200);
-/// How long a confirmed leader answers without asking again.
+/// The duration of the leader lease.
 pub(crate) const LEASE: Duration = Duration::from_millis(800);
-/// How often a copy gets entries that are committed without it.
+/// The interval between batches to the follower that is not needed for commits.
 pub(crate) const PACE: Duration = Duration::from_millis(50);
-/// It gets them sooner where the other copy has not confirmed them for so long.
+/// A batch is sent early if the faster follower has not acknowledged its entries within this time.
 pub(crate) const HEDGE: Duration = Duration::from_millis(4);
-/// A copy is complete while it has all that was committed so long ago.
+/// A follower is in sync while it has everything that was committed this long ago.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(1);
-/// For so long the copy on a server's own host has to be complete before it leads again.
+/// How long the preferred replica must be in sync before leadership returns to it.
 pub(crate) const CALM: Duration = Duration::from_secs(120);
 
-// Clocks may run a tenth apart.
+// The lease tolerates 10% clock drift.
 const _: () = assert!(LEASE.as_millis() * 110 <= PROMISE.as_millis() * 100);
-// Nor does a copy vote for itself, even if the first tick comes just after the leader was heard.
+// A replica must not campaign during a lease, even if a tick immediately follows a heartbeat.
 const _: () = assert!(PROMISE.as_millis() <= TICK.as_millis() * (CAMPAIGN_TICKS[0] as u128 - 1));

@@ -1,36 +1,37 @@
-//! Pure. Whether a node may serve at all, after its own live read of the committed ring document.
+//! Pure. Decides whether a shard may serve, based on a fresh read of the committed ring document.
 
 use ring::{Phase, RingDocument};
 
 use crate::decisions::Decisions;
 use crate::{Epoch, Server};
 
-/// Why a node may not serve yet.
+/// The reason that a shard may not serve.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says it in its message")]
+#[allow(missing_docs, reason = "each variant is documented by its error message")]
 pub enum NotAdmitted {
     #[error("the ring document cannot be read: {reason}")]
     Unread { reason: String },
-    #[error("the ring document is of cluster {asked}; this volume belongs to {own}")]
+    #[error("the ring document is for cluster {asked}; this volume belongs to {own}")]
     OtherCluster { asked: String, own: String },
-    #[error("the cluster is being set up: not every member has taken its first ranges")]
+    #[error("the cluster is bootstrapping: some shards have not recorded their initial ranges")]
     Bootstrapping,
     #[error(
-        "this volume (incarnation {}) is declared dead; it never serves again",
+        "this volume (incarnation {}) is declared dead and can never serve again",
         .server.incarnation
     )]
     Dead { server: Server },
     #[error("ring epoch {committed} is committed, {recorded} is recorded on this volume")]
     Behind { committed: Epoch, recorded: Epoch },
-    #[error("the ring lists {name} with another volume, incarnation {listed}")]
+    #[error("the ring lists {name} with a different volume, incarnation {listed}")]
     OtherIncarnation { name: String, listed: String },
 }
 
 impl Decisions {
-    /// Whether this node may serve what it owns, by its own live read of the committed ring.
+    /// Checks whether this shard may serve its ranges. `committed` must be freshly read.
     ///
     /// # Errors
-    /// The volume is dead, rolled back or another one, or the first ring is not complete.
+    /// Fails if the volume is dead, behind the committed ring, from another cluster or not the
+    /// listed incarnation, or if the cluster is still bootstrapping.
     pub fn admit(&self, committed: &RingDocument) -> Result<(), NotAdmitted> {
         let own = self.cluster.to_string();
         if committed.cluster != own {

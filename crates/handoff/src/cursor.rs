@@ -1,53 +1,53 @@
-//! Pure. How far a stream is, and what a resumed stream must send again.
+//! Pure. The progress of a handoff stream: where it resumes, and when the source may freeze.
 
 use ring::Point;
 use serde::{Deserialize, Serialize};
 
 use crate::Version;
 
-/// "The target has every write up to `watermark` at every point of the ranges up to `point`."
+/// A stream position: the target has every write up to `watermark` for every point up to `point`.
 ///
-/// It is claimed by the source in the stream, and confirmed by the target once durable there.
+/// The source sends cursors in the stream, and the target acknowledges them once they are durable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Cursor {
-    /// The last point that the scan has passed; `None` before the first.
+    /// The last point that the scan has passed; `None` at the start.
     pub point: Option<Point>,
-    /// Every write up to this version, at the points passed.
+    /// The version up to which all writes to the scanned points are covered.
     pub watermark: Version,
 }
 
 impl Cursor {
-    /// Whether a record at this point and of this version must be sent when the stream goes on
-    /// from here. Records of either kind count: a tombstone above the watermark is sent as well.
+    /// Whether a stream that resumes from this cursor must send a record with this point and
+    /// version. This applies to tombstones as well as values.
     #[must_use]
     pub fn lacks(&self, point: Point, version: Version) -> bool {
         self.point.is_none_or(|passed| point > passed) || version > self.watermark
     }
 
-    /// Whether everything of ranges that end at `last`, up to this version, is there.
+    /// Whether the cursor covers all points up to `last` and all versions up to `watermark`.
     #[must_use]
     pub fn reaches(&self, last: Point, watermark: Version) -> bool {
         self.point.is_some_and(|point| point >= last) && self.watermark >= watermark
     }
 }
 
-/// How a source's stream stands, as far as freezing asks.
+/// The stream statistics that determine whether the source may freeze.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamStatus {
-    /// For how long the scan has been done; `None` while it goes on.
+    /// Milliseconds since the scan finished; `None` while it is in progress.
     pub scan_done_ms: Option<u64>,
-    /// Bytes captured and not yet sent, and bytes sent and not yet confirmed as durable.
+    /// Bytes that are captured but unsent, or sent but not yet acknowledged as durable.
     pub outstanding_bytes: u64,
-    /// Since when the target was last heard from.
+    /// Milliseconds since the last message from the target.
     pub heard_ms_ago: u64,
 }
 
-/// A target that was not heard from for this long may be gone: no freeze.
+/// The source does not freeze if the target has been silent for this long, since it may be down.
 pub const FREEZE_HEARD_MS: u64 = 100;
-/// More than this outstanding would make the pause long: no freeze yet.
+/// The source does not freeze with a larger backlog than this, which keeps the pause short.
 pub const FREEZE_OUTSTANDING_BYTES: u64 = 128 * 1024;
-/// Where writers never let it fall so low, the bound doubles this often: what is outstanding is
-/// bounded by queue and window, so the freeze always comes.
+/// The backlog threshold doubles at this interval after the scan. The queue and the window limit
+/// the backlog, so the source eventually freezes even under sustained writes.
 pub const FREEZE_DOUBLING_MS: u64 = 500;
 
 impl StreamStatus {

@@ -1,8 +1,7 @@
-//! Pure. Everything that one node has durably decided, and what follows from it.
+//! Pure. A shard's durable ownership state, and queries on it.
 //!
-//! The fields change only by the rules in `requests.rs` and `outcome.rs`; each change raises the
-//! `changed` bit, which the shell honours: it makes the whole durable before it performs an
-//! effect or answers.
+//! Only the rules in this crate modify the state. Each modification sets the `changed` flag, and
+//! the caller must then persist the whole state before it performs an effect or responds.
 
 use std::collections::BTreeMap;
 
@@ -15,11 +14,11 @@ use crate::source::SourceState;
 use crate::target::TargetState;
 use crate::{ClusterId, Epoch, HandoffId, Server, Version};
 
-/// How many finished handoffs are remembered. Forgetting one is safe: the floor of its ranges
-/// refuses its epoch, so it can start here neither as a source nor as a target again.
+/// The number of finished handoffs to retain. Dropping one is safe: the epoch floor of its ranges
+/// rejects its epoch, so it cannot restart on this shard in either role.
 pub const MAX_FINISHED_HANDOFFS: usize = 64;
 
-/// The durable record of one node.
+/// The durable record of what a shard owns, has given away or is handing off.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Decisions {
     pub(crate) cluster: ClusterId,
@@ -29,16 +28,16 @@ pub struct Decisions {
     pub(crate) owned: RangeMap<Epoch>,
     pub(crate) given: RangeMap<Given>,
     pub(crate) fences: RangeMap<Epoch>,
-    /// The highest epoch that each point ever had on this disk, in any role.
+    /// The highest epoch that each point has ever had on this volume, in any role.
     pub(crate) floors: RangeMap<Epoch>,
     pub(crate) handoffs: BTreeMap<HandoffId, Handoff>,
     pub(crate) next_order: u64,
     pub(crate) trims: Vec<Trim>,
     pub(crate) granted: Option<RangeSet>,
     pub(crate) retired: Option<Epoch>,
-    /// The version clock stays above this: versions that came with ranges.
+    /// The highest version received through a handoff.
     pub(crate) version_floor: Version,
-    /// Always 0. Earlier releases need it, and keep a time here before which theirs does not fall.
+    /// Always 0. Earlier releases require this field and use it as a floor for their expiry clock.
     #[serde(skip_deserializing)]
     expiry_floor_ms: u64,
     #[serde(skip)]
@@ -46,7 +45,7 @@ pub struct Decisions {
 }
 
 impl Decisions {
-    /// A volume that is used for the first time.
+    /// Creates the state of a new volume.
     #[must_use]
     pub fn new(cluster: ClusterId, server: Server) -> Self {
         Self {
@@ -69,7 +68,7 @@ impl Decisions {
         }
     }
 
-    /// Whether something was decided since the last call. The shell makes it durable then.
+    /// Returns whether the state changed since the last call. If so, the caller must persist it.
     pub fn take_changed(&mut self) -> bool {
         std::mem::take(&mut self.changed)
     }
@@ -78,13 +77,13 @@ impl Decisions {
         self.changed = true;
     }
 
-    /// The cluster whose volume this is.
+    /// The cluster that this volume belongs to.
     #[must_use]
     pub const fn cluster(&self) -> ClusterId {
         self.cluster
     }
 
-    /// This server.
+    /// This shard's name and incarnation.
     #[must_use]
     pub const fn server(&self) -> &Server {
         &self.server
@@ -96,105 +95,105 @@ impl Decisions {
         self.term
     }
 
-    /// The ring document that is recorded.
+    /// The recorded ring document.
     #[must_use]
     pub const fn ring(&self) -> Option<&RingDocument> {
         self.ring.as_ref()
     }
 
-    /// Its epoch, 0 before the first.
+    /// The epoch of the recorded ring document, or 0 if there is none.
     #[must_use]
     pub fn ring_epoch(&self) -> Epoch {
         self.ring.as_ref().map_or(0, |document| document.epoch)
     }
 
-    /// What this node owns, and since which epoch. Frozen ranges are owned.
+    /// The owned ranges, including frozen ones, each with the epoch of its ownership.
     #[must_use]
     pub const fn owned(&self) -> &RangeMap<Epoch> {
         &self.owned
     }
 
-    /// What it gave away and has not got back.
+    /// The ranges that this shard has handed off and not received back.
     #[must_use]
     pub const fn given(&self) -> &RangeMap<Given> {
         &self.given
     }
 
-    /// What it refuses below an epoch.
+    /// The fenced ranges, each with the epoch below which claims are refused.
     #[must_use]
     pub const fn fences(&self) -> &RangeMap<Epoch> {
         &self.fences
     }
 
-    /// The highest epoch that each point ever had here.
+    /// The highest epoch that each point has ever had on this volume.
     #[must_use]
     pub const fn floors(&self) -> &RangeMap<Epoch> {
         &self.floors
     }
 
-    /// The handoffs that are not finished, and the latest finished ones.
+    /// All unfinished handoffs and the most recent finished ones.
     #[must_use]
     pub const fn handoffs(&self) -> &BTreeMap<HandoffId, Handoff> {
         &self.handoffs
     }
 
-    /// What is still to be deleted.
+    /// The pending background deletions.
     #[must_use]
     pub fn trims(&self) -> &[Trim] {
         &self.trims
     }
 
-    /// Whether it has taken the one bootstrap grant of its life.
+    /// Whether this volume has accepted its one bootstrap grant.
     #[must_use]
     pub const fn granted(&self) -> bool {
         self.granted.is_some()
     }
 
-    /// The ring epoch at which it retired.
+    /// The ring epoch at which this shard retired, if it has.
     #[must_use]
     pub const fn retired(&self) -> Option<Epoch> {
         self.retired
     }
 
-    /// The version clock must stay above this.
+    /// The highest version received through a handoff. The version clock must stay above it.
     #[must_use]
     pub const fn version_floor(&self) -> Version {
         self.version_floor
     }
 
-    /// The highest epoch of anything on this disk.
+    /// The highest epoch of any range or fence on this volume.
     #[must_use]
     pub fn highest_epoch(&self) -> Epoch {
         let all = RangeSet::full();
         highest_in(&self.floors, &all).max(highest_in(&self.fences, &all))
     }
 
-    /// Owned ranges on which commands are held.
+    /// The owned ranges whose commands are held until a handoff is decided.
     #[must_use]
     pub fn frozen(&self) -> RangeSet {
         self.ranges_of(|side| matches!(side, Side::Source(SourceState::Frozen)))
     }
 
-    /// Owned ranges in which every removal must leave a tombstone, and no tombstone may go: a
-    /// stream that is resumed, frozen or not, sends those that the target has not confirmed.
+    /// The ranges that are being handed off. Every deletion in them must leave a tombstone, and no
+    /// tombstone may be purged: a resumed stream resends the unacknowledged ones.
     #[must_use]
     pub fn captured(&self) -> RangeSet {
         self.ranges_of(|side| matches!(side, Side::Source(state) if state.is_open()))
     }
 
-    /// What this node serves once it is admitted: owned and not frozen.
+    /// The ranges that this shard serves once admitted: those that are owned and not frozen.
     #[must_use]
     pub fn serving(&self) -> RangeSet {
         self.owned.ranges().subtract(&self.frozen())
     }
 
-    /// Whether the recorded ring document lists this server's incarnation as a member.
+    /// Whether the recorded ring document lists this shard's incarnation as a member.
     #[must_use]
     pub fn is_listed(&self) -> bool {
         self.ring.as_ref().is_some_and(|document| self.server.is_member_of(document))
     }
 
-    /// Whether the recorded ring document says that the server is dead.
+    /// Whether the recorded ring document declares the given shard dead.
     #[must_use]
     pub fn knows_dead(&self, server: &Server) -> bool {
         self.ring.as_ref().is_some_and(|document| server.is_dead_in(document))
@@ -205,7 +204,7 @@ impl Decisions {
         fitting.flat_map(|handoff| handoff.ranges.iter()).collect()
     }
 
-    /// The open handoff over any of the ranges.
+    /// Returns an open handoff that overlaps `ranges`, if any.
     pub(crate) fn open_over(&self, ranges: &RangeSet) -> Option<HandoffId> {
         let binds = |handoff: &Handoff| match handoff.side {
             Side::Target(TargetState::Owned) => !planted::is(Bug::GiveOnBeforeSettled),
@@ -215,7 +214,7 @@ impl Decisions {
         open.find(|(_, handoff)| handoff.ranges.overlaps(ranges)).map(|(id, _)| *id)
     }
 
-    /// Owns these ranges from now on.
+    /// Takes ownership of `ranges` at `epoch`.
     pub(crate) fn own(&mut self, ranges: &RangeSet, epoch: Epoch) {
         raise(&mut self.floors, ranges, epoch);
         self.given.remove(ranges);
@@ -233,7 +232,7 @@ impl Decisions {
         self.touch();
     }
 
-    /// Keeps the latest finished handoffs; those that still bind somebody are never forgotten.
+    /// Drops the oldest finished handoffs beyond the limit. Unfinished handoffs are never dropped.
     pub(crate) fn forget_finished(&mut self) {
         let finished = self.handoffs.iter().filter(|(_, handoff)| handoff.side.is_finished());
         let mut finished: Vec<(u64, HandoffId)> =
@@ -245,7 +244,7 @@ impl Decisions {
         }
     }
 
-    /// Of these trims, the ranges are not to be looked at any more.
+    /// Removes `ranges` from the selected trims.
     pub(crate) fn shorten_trims(&mut self, ranges: &RangeSet, which: impl Fn(&Trim) -> bool) {
         for trim in self.trims.iter_mut().filter(|trim| which(trim)) {
             trim.ranges = trim.ranges.subtract(ranges);
@@ -259,7 +258,7 @@ pub(crate) fn highest_in(map: &RangeMap<Epoch>, ranges: &RangeSet) -> Epoch {
     map.greatest_in(ranges).unwrap_or(0)
 }
 
-/// Raises every point of the ranges to at least this epoch: neither floors nor fences fall.
+/// Raises every point in `ranges` to at least `epoch`. Floors and fences never decrease.
 pub(crate) fn raise(map: &mut RangeMap<Epoch>, ranges: &RangeSet, epoch: Epoch) {
     let higher = map.restrict(ranges).ranges_where(|at| *at >= epoch);
     map.insert(ranges.subtract(&higher), epoch);

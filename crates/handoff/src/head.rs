@@ -1,5 +1,5 @@
-//! Pure. The head that every request of a coordinator has: whose it is, and which volume it is for.
-//! A request goes to an address, where another volume may be by the time at which it comes.
+//! Pure. The header of every coordinator request, which fences off replaced coordinators and late
+//! requests: by the time a request arrives, its address may belong to a different volume.
 
 use planted::Bug;
 use ring::MAX_EPOCH;
@@ -8,20 +8,20 @@ use crate::decisions::Decisions;
 use crate::refusal::Refusal;
 use crate::{Epoch, Incarnation, MAX_TERM};
 
-/// The head of a request that changes something.
+/// The header of a request that modifies a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
     /// The coordinator's term.
     pub term: u64,
-    /// The volume that the coordinator has planned for.
+    /// The volume that the request is intended for.
     pub incarnation: Incarnation,
 }
 
 impl Decisions {
-    /// Every request that changes something begins with this.
+    /// Validates a request header and records its term. Must precede every modifying request.
     ///
     /// # Errors
-    /// It is for another volume, or its term is impossible, or below the highest seen.
+    /// Fails if the request is for another volume, or its term is stale or exceeds [`MAX_TERM`].
     pub fn take_head(&mut self, head: Head) -> Result<(), Refusal> {
         let (asked, own) = (head.incarnation, self.server.incarnation);
         if asked != own && !planted::is(Bug::RequestForOtherVolume) {
@@ -41,7 +41,7 @@ impl Decisions {
     }
 }
 
-/// What follows an epoch must be countable, too.
+/// Rejects epochs above [`MAX_EPOCH`], so that incrementing an epoch cannot overflow.
 pub(crate) const fn check_possible(epoch: Epoch) -> Result<(), Refusal> {
     if epoch > MAX_EPOCH { Err(Refusal::ImpossibleEpoch { asked: epoch }) } else { Ok(()) }
 }

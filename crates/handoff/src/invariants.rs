@@ -1,5 +1,5 @@
-//! Pure. What must hold at every instant, as named predicates over snapshots of several nodes.
-//! Models, simulations, tests and the nodes themselves use these; documents cite the names.
+//! Pure. The invariants of the ownership protocol, as predicates over snapshots of shards. Used by
+//! the model checker, the simulation, tests and runtime checks; docs/protocol.md lists their names.
 
 use std::collections::BTreeMap;
 
@@ -11,38 +11,38 @@ use crate::record::{Handoff, Side};
 use crate::source::SourceState;
 use crate::target::TargetState;
 
-/// A predicate that does not hold.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{invariant} is violated: {detail}")]
 pub struct Violation {
-    /// The name of the predicate.
+    /// The name of the invariant.
     pub invariant: &'static str,
-    /// What was found.
+    /// A description of the offending state.
     pub detail: String,
 }
 
 type Verdict = Result<(), Violation>;
 
-/// A record, as far as these predicates ask.
+/// The parts of a record that the invariants depend on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Stored {
-    /// Its version.
+    /// The record's version.
     pub version: Version,
-    /// Whether it is a value; else it is a tombstone.
+    /// `true` for a value, `false` for a tombstone.
     pub live: bool,
 }
 
 /// Records by point and key.
 pub type Records = BTreeMap<(Point, Vec<u8>), Stored>;
 
-/// One node at one instant.
+/// The state of one shard at one instant.
 #[derive(Clone, Debug)]
 pub struct Snapshot<'a> {
-    /// Its durable record.
+    /// The shard's durable ownership state.
     pub decisions: &'a Decisions,
-    /// On what it would execute a command now. Empty while it is down or not admitted.
+    /// The ranges that the shard is serving. Empty while it is down or not admitted.
     pub serving: RangeSet,
-    /// The records that a command would see.
+    /// The records visible to commands.
     pub records: &'a Records,
 }
 
@@ -63,40 +63,40 @@ fn verdict(holds: bool, invariant: &'static str, detail: impl FnOnce() -> String
     if holds { Ok(()) } else { Err(Violation { invariant, detail: detail() }) }
 }
 
-/// OneOwner: at no instant do two nodes serve the same point.
+/// OneOwner: no two shards serve the same point at the same time.
 ///
 /// # Errors
-/// Two do.
+/// Fails if two served ranges overlap.
 pub fn one_owner(nodes: &[Snapshot<'_>]) -> Verdict {
     let mut seen = RangeSet::default();
     for node in nodes {
         let twice = seen.intersection(&node.serving);
         verdict(twice.is_empty(), "OneOwner", || {
-            format!("{} serves {twice:?}, and so does another", node.name())
+            format!("{} and another shard both serve {twice:?}", node.name())
         })?;
         seen = seen.union(&node.serving);
     }
     Ok(())
 }
 
-/// NoOrphan: after bootstrap, every point is on record as owned by some node (it may be frozen).
+/// NoOrphan: after bootstrap, every point has a recorded owner, though it may be frozen.
 ///
 /// # Errors
-/// A point is owned by none.
+/// Fails if a point in `all` has no owner.
 pub fn no_orphan(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
     let owned = nodes
         .iter()
         .fold(RangeSet::default(), |owned, node| owned.union(&node.decisions.owned().ranges()));
     let orphans = all.subtract(&owned);
-    verdict(orphans.is_empty(), "NoOrphan", || format!("nobody owns {orphans:?}"))
+    verdict(orphans.is_empty(), "NoOrphan", || format!("no shard owns {orphans:?}"))
 }
 
-/// NoLostAck: who serves a point has every acknowledged write to it, or a later one.
-/// NoResurrection: it shows no value older than an acknowledged removal.
-/// Expired keys are to be left out by the caller.
+/// NoLostAck: the shard that serves a point has every acknowledged write to it, or a later one.
+/// NoResurrection: it has no value older than an acknowledged deletion. The caller must leave out
+/// expired keys.
 ///
 /// # Errors
-/// An acknowledged value is not there, or a removed one is back.
+/// Fails if an acknowledged value is missing or a deleted value has reappeared.
 pub fn all_acknowledged(nodes: &[Snapshot<'_>], acknowledged: &Records) -> Verdict {
     for (name, wanted) in acknowledged {
         let invariant = if wanted.live { "NoLostAck" } else { "NoResurrection" };
@@ -110,11 +110,11 @@ pub fn all_acknowledged(nodes: &[Snapshot<'_>], acknowledged: &Records) -> Verdi
     Ok(())
 }
 
-/// NoServeBeforeData: at the instant at which a target comes to own ranges, it has all that the
-/// frozen source has on disk.
+/// NoServeBeforeData: when a target takes ownership, it has every record that the frozen source has
+/// on disk.
 ///
 /// # Errors
-/// The handoff was decided by this event, and the target lacks a record of its source.
+/// Fails if the target has just taken ownership, and lacks a record or its source is not frozen.
 pub fn no_serve_before_data(
     source: &Snapshot<'_>,
     target_before: &Decisions,
@@ -128,40 +128,40 @@ pub fn no_serve_before_data(
         }
         let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
         verdict(given == Some(SourceState::Frozen), "NoServeBeforeData", || {
-            format!("{} owns by {id} and its source is {given:?}", target.name())
+            format!("{} took ownership in {id} while its source is {given:?}", target.name())
         })?;
         for (name, wanted) in
             source.records.iter().filter(|(name, _)| handoff.ranges.contains(name.0))
         {
             verdict(target.holds(name, *wanted), "NoServeBeforeData", || {
-                format!("{} owns by {id} and lacks {name:?} {wanted:?}", target.name())
+                format!("{} took ownership in {id} without {name:?} {wanted:?}", target.name())
             })?;
         }
     }
     Ok(())
 }
 
-/// NoDeleteBeforeOwned: a source deletes no record while its handoff is undecided; what a command
-/// removes leaves a tombstone. `before` holds what was durable and not overwritten since.
+/// NoDeleteBeforeOwned: a source drops no record while its handoff is undecided, and deletions
+/// leave tombstones. `before` holds the records that were durable and not yet overwritten.
 ///
 /// # Errors
-/// A record under an open handoff is gone, or went back to an older version.
+/// Fails if a record in an open handoff has disappeared or reverted to an older version.
 pub fn no_delete_before_owned(before: &Snapshot<'_>, after: &Snapshot<'_>) -> Verdict {
     let open = before.decisions.captured().intersection(&after.decisions.captured());
     for (name, stored) in before.records.iter().filter(|((point, _), _)| open.contains(*point)) {
         let kept = after.records.get(name).is_some_and(|found| found.version >= stored.version);
         verdict(kept, "NoDeleteBeforeOwned", || {
-            format!("{} has no {name:?} {stored:?} any more", after.name())
+            format!("{} no longer has {name:?} {stored:?}", after.name())
         })?;
     }
     Ok(())
 }
 
-/// NoDeniedWrite: while a handoff is undecided its target holds no write that its source could
-/// still lose. `source` holds what is on its disk, `target` whatever the target has.
+/// NoDeniedWrite: while a handoff is undecided, its target holds no write that the source could
+/// still lose. `source` holds only durable records; `target` holds all of its records.
 ///
 /// # Errors
-/// The target has a record that the source has not, nor a newer one.
+/// Fails if the target has a record that is missing or older at the source.
 pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict {
     for (id, handoff) in target.decisions.handoffs() {
         let given = source.decisions.handoffs().get(id).and_then(Handoff::source);
@@ -175,17 +175,17 @@ pub fn no_denied_write(source: &Snapshot<'_>, target: &Snapshot<'_>) -> Verdict 
         for (name, stored) in received {
             let known = source.records.get(name).is_some_and(|own| own.version >= stored.version);
             verdict(known, "NoDeniedWrite", || {
-                format!("{} got {name:?} {stored:?} by {id}, not durable there", target.name())
+                format!("{} got {name:?} {stored:?} in {id} before it was durable", target.name())
             })?;
         }
     }
     Ok(())
 }
 
-/// EpochMonotone: the epoch of a range never falls, on any disk.
+/// EpochMonotone: the epoch of a range never decreases on any volume.
 ///
 /// # Errors
-/// An owned epoch, a fence or a floor fell.
+/// Fails if an ownership epoch, a fence or a floor has decreased.
 pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> Verdict {
     let pairs = [(&before.floors, &after.floors), (&before.fences, &after.fences)];
     for (old, new) in pairs {
@@ -202,21 +202,21 @@ pub fn epoch_monotone(before: &Decisions, after: &Decisions) -> Verdict {
     Ok(())
 }
 
-/// TermMonotone: a node never goes back behind a coordinator's term.
+/// TermMonotone: the coordinator term that a shard has recorded never decreases.
 ///
 /// # Errors
-/// It fell.
+/// Fails if the term is lower in `after` than in `before`.
 pub fn term_monotone(before: &Decisions, after: &Decisions) -> Verdict {
     verdict(after.term() >= before.term(), "TermMonotone", || {
         format!("{} went back to term {}", after.server().name, after.term())
     })
 }
 
-/// OneHandoff: a node has at most one open handoff over any point, as a source only of what it
-/// owns, and as an undecided target of nothing that it owns.
+/// OneHandoff: a shard has at most one open handoff for any point. A source owns all of a handoff's
+/// ranges, and an undecided target owns none of them.
 ///
 /// # Errors
-/// Two overlap, or the record contradicts ownership.
+/// Fails if two open handoffs overlap, or one contradicts the recorded ownership.
 pub fn one_handoff(decisions: &Decisions) -> Verdict {
     let owned = decisions.owned().ranges();
     let mut open = RangeSet::default();
@@ -226,17 +226,17 @@ pub fn one_handoff(decisions: &Decisions) -> Verdict {
             Side::Source(_) | Side::Target(TargetState::Owned) => owned.covers(&handoff.ranges),
             Side::Target(_) => !owned.overlaps(&handoff.ranges),
         };
-        verdict(consistent, "OneHandoff", || format!("{id} contradicts what is owned"))?;
+        verdict(consistent, "OneHandoff", || format!("{id} contradicts the ownership"))?;
         open = open.union(&handoff.ranges);
     }
     Ok(())
 }
 
-/// EventuallyDone: ownership equals the ring, and nothing is left to tell or to delete. To be
-/// asked once faults have stopped for long enough.
+/// EventuallyDone: ownership matches the ring, and all handoffs and deletions have finished. Only
+/// holds once faults have stopped for long enough.
 ///
 /// # Errors
-/// Something is still open.
+/// Fails if ownership differs from the ring, or a handoff, trim or stray record remains.
 pub fn eventually_done(nodes: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdict {
     for node in nodes {
         let wanted = ring.ranges_where(|owner| owner == node.name());
@@ -255,26 +255,26 @@ pub fn eventually_done(nodes: &[Snapshot<'_>], ring: &RangeMap<String>) -> Verdi
             .iter()
             .find(|((point, _), stored)| !owned.contains(*point) || !stored.live);
         verdict(stray.is_none(), "EventuallyDone", || {
-            format!("{} holds {stray:?} for nobody", node.name())
+            format!("{} holds the stray record {stray:?}", node.name())
         })?;
     }
     Ok(())
 }
 
-/// EventuallyDone, what clients see of it: every point is served by somebody.
+/// EventuallyDone, from the clients' point of view: every point is served.
 ///
 /// # Errors
-/// A point is served by nobody.
+/// Fails if no shard serves some point in `all`.
 pub fn all_served(nodes: &[Snapshot<'_>], all: &RangeSet) -> Verdict {
     let served = nodes.iter().fold(RangeSet::default(), |served, node| served.union(&node.serving));
     let rest = all.subtract(&served);
-    verdict(rest.is_empty(), "EventuallyDone", || format!("nobody serves {rest:?}"))
+    verdict(rest.is_empty(), "EventuallyDone", || format!("no shard serves {rest:?}"))
 }
 
-/// LastOut: a server may be removed only when it is retired.
+/// LastOut: a shard is removed only after it has retired.
 ///
 /// # Errors
-/// It is not.
+/// Fails if the shard has not retired or still owns a range.
 pub fn last_out(removed: &Decisions) -> Verdict {
     let out = removed.retired().is_some() && removed.owned().is_empty();
     verdict(out, "LastOut", || format!("{} is not retired", removed.server().name))

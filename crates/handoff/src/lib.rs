@@ -1,8 +1,8 @@
-//! Pure. One handoff moves the ownership and the records of some ranges from a source to a target.
-//! This crate decides; it knows no socket, file, clock or randomness.
+//! Pure. The handoff protocol, which moves the ownership and records of ranges from a source shard
+//! to a target shard (docs/protocol.md). This crate uses no I/O, clock or randomness.
 //!
-//! [`Decisions`] is all that one node durably decides. A shell feeds it requests and events,
-//! makes it durable whenever it says that it changed, and only then acts and answers.
+//! [`Decisions`] is a shard's durable ownership state. The caller feeds it requests and events,
+//! persists it whenever it has changed, and only then performs effects and responds.
 
 mod admission;
 mod cursor;

@@ -1,5 +1,5 @@
-//! Pure. What an event of a handoff changes in the node's record: the step of its state machine,
-//! and with it, in the same durable write, ownership, epochs and what is to be deleted.
+//! Pure. Applies handoff events to a shard's state. A state machine transition and the resulting
+//! changes to ownership, epochs and trims are persisted in the same write.
 
 use std::fmt::Debug;
 
@@ -14,30 +14,30 @@ use crate::source::{self, SourceEffect, SourceEvent, SourceState};
 use crate::target::{self, TargetEffect, TargetEvent, TargetState};
 use crate::{HandoffId, Version};
 
-/// What the source knows when an event ends its handoff.
+/// The data that accompanies an event that ends a handoff at the source.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceFacts {
-    /// No record of the ranges on its disk is of a higher version.
+    /// The highest version that any of the source's records in the ranges can have.
     pub highest_version: Version,
-    /// What the target says that it got.
+    /// The amount of data that the target reports having received.
     pub moved: Moved,
 }
 
-/// What came with the END that the target reached.
+/// The data that accompanies the stream's END frame at the target.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TargetFacts {
-    /// The source's version clock: no record that it sent is above.
+    /// The source's version clock. No record in the stream has a higher version.
     pub version_clock: Version,
-    /// What was moved.
+    /// The amount of data transferred.
     pub moved: Moved,
 }
 
 impl Decisions {
-    /// One event at the source of a handoff. Where it changes the state, ownership changes in the
-    /// same record; the effects may be performed once that is durable.
+    /// Applies an event at the source of a handoff, and returns the new state and its effects. The
+    /// caller must persist the state before performing the effects.
     ///
     /// # Errors
-    /// The handoff is unknown, or the event contradicts what is recorded.
+    /// Fails if this shard is not the handoff's source, or the event contradicts its state.
     pub fn source_event(
         &mut self,
         id: HandoffId,
@@ -48,8 +48,8 @@ impl Decisions {
         let Side::Source(before) = handoff.side else {
             return Err(Refusal::OtherHandoff { id });
         };
-        // The user has declared the target lost, and with it what it may have acknowledged; the
-        // coordinator cancels only after that.
+        // The coordinator cancels a handoff to a dead target only after the user has accepted the
+        // loss of any writes that the target acknowledged.
         let is_released = event == SourceEvent::Cancel && before == SourceState::Frozen;
         let is_released = is_released && self.knows_dead(&handoff.peer);
         let event = if is_released { SourceEvent::Release } else { event };
@@ -81,12 +81,12 @@ impl Decisions {
         Ok((state, effects))
     }
 
-    /// One event at the target of a handoff. `terms` come from the source's greeting; they say
-    /// what is refused for ever where the handoff is unknown here.
+    /// Applies an event at the target of a handoff, and returns the new state and its effects.
+    /// `terms` come from the source's greeting, so an unknown handoff can be refused permanently.
     ///
     /// # Errors
-    /// The handoff is known with other terms, the event contradicts what is recorded, or there is
-    /// no such epoch.
+    /// Fails if the handoff is recorded with different terms, the event contradicts the recorded
+    /// state, or the epoch is out of range.
     pub fn target_event(
         &mut self,
         id: HandoffId,
@@ -128,12 +128,12 @@ impl Decisions {
         Ok((state, effects))
     }
 
-    /// Records that a trim is done, or got this far.
+    /// Records that a trim has finished deleting the ranges in `done`.
     pub fn trimmed(&mut self, id: HandoffId, kind: TrimKind, done: &RangeSet) {
         self.shorten_trims(done, |trim| trim.id == id && trim.kind == kind);
     }
 
-    /// The handoffs whose other side the recorded ring declares dead and that wait for it.
+    /// The unfinished handoffs whose peer the recorded ring document declares dead.
     #[must_use]
     pub fn with_dead_peer(&self) -> Vec<HandoffId> {
         let dead = |handoff: &Handoff| self.knows_dead(&handoff.peer);
@@ -155,7 +155,7 @@ impl Decisions {
     fn give_away(&mut self, id: HandoffId, ranges: &RangeSet, given: Given, highest: Version) {
         self.owned.remove(ranges);
         self.given.insert(ranges.clone(), given);
-        // What an earlier handoff left to clean goes with the rest.
+        // The new trim subsumes any that earlier handoffs left in these ranges.
         self.shorten_trims(ranges, |_| true);
         self.add_trim(id, TrimKind::Records, ranges, highest);
     }
@@ -165,7 +165,6 @@ impl Decisions {
     }
 }
 
-/// Nothing was changed.
 fn contradiction(id: HandoffId, state: impl Debug, event: impl Debug) -> Refusal {
     Refusal::Contradiction { id, contradiction: format!("{event:?} is impossible in {state:?}") }
 }

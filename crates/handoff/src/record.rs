@@ -1,4 +1,4 @@
-//! Pure. The durable records of one node about handoffs, and what is to be deleted after them.
+//! Pure. The durable records of a shard's handoffs and of the deletions that follow them.
 
 use ring::RangeSet;
 use serde::{Deserialize, Serialize};
@@ -7,27 +7,27 @@ use crate::source::SourceState;
 use crate::target::TargetState;
 use crate::{Epoch, HandoffId, Server, Version};
 
-/// Where a range went.
+/// The destination of a range that was handed off.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Given {
-    /// The epoch at which the target owns it.
+    /// The epoch at which the target owns the range.
     pub epoch: Epoch,
     /// The new owner.
     pub target: Server,
 }
 
-/// Which side a node is, and how far.
+/// A shard's role in a handoff, and its state in that role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Side {
-    /// Gives.
+    /// The shard is giving the ranges away.
     Source(SourceState),
-    /// Receives.
+    /// The shard is receiving the ranges.
     Target(TargetState),
 }
 
 impl Side {
-    /// Whether no other handoff over its ranges may start here.
+    /// Whether the handoff blocks other handoffs of its ranges on this shard.
     #[must_use]
     pub const fn is_open(self) -> bool {
         match self {
@@ -36,7 +36,7 @@ impl Side {
         }
     }
 
-    /// Whether it binds nobody any more.
+    /// Whether the handoff needs no further action and may be forgotten.
     #[must_use]
     pub const fn is_finished(self) -> bool {
         match self {
@@ -46,84 +46,83 @@ impl Side {
     }
 }
 
-/// What one node durably knows of one handoff.
+/// A shard's durable record of one handoff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Handoff {
-    /// Which side, and how far.
+    /// This shard's role and state.
     pub side: Side,
-    /// The other side.
+    /// The other shard.
     pub peer: Server,
-    /// What moves.
+    /// The ranges being handed off.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
-    /// The epoch at which the target will own it.
+    /// The epoch at which the target will own the ranges.
     pub epoch: Epoch,
-    /// In which order this node learnt of it; the oldest finished ones are forgotten first.
+    /// A local sequence number. The oldest finished handoffs are dropped first.
     pub order: u64,
-    /// Live keys and their bytes moved; final once decided, 0 before.
+    /// The amount of data transferred; zero until the handoff is decided.
     #[serde(default)]
     pub moved: Moved,
 }
 
-/// What a handoff has moved.
+/// The amount of data that a handoff transferred.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Moved {
-    /// Live keys; each counts once, however often it was sent.
+    /// The number of live keys. A key that was sent several times counts once.
     pub keys: u64,
-    /// Bytes of these keys and their values.
+    /// The total size of those keys and their values.
     pub bytes: u64,
 }
 
-/// What a trim deletes.
+/// The kind of records that a trim deletes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TrimKind {
-    /// Every record: the ranges belong to somebody else.
+    /// All records, because another shard owns the ranges.
     Records,
-    /// Tombstones that an ended handoff left in ranges that this node owns.
+    /// The tombstones that a completed or cancelled handoff left in owned ranges.
     Tombstones,
 }
 
-/// Records to delete in the background, durably remembered until it is done.
+/// A background deletion, persisted until it completes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Trim {
-    /// After which handoff.
+    /// The handoff that left the records behind.
     pub id: HandoffId,
-    /// Which records.
+    /// The kind of records to delete.
     pub kind: TrimKind,
-    /// Where. Shrinks where a later handoff brings the ranges back.
+    /// The remaining ranges. A later handoff that brings ranges back removes them from this set.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
-    /// Only records up to this version.
+    /// Records with a higher version are kept.
     pub max_version: Version,
 }
 
-/// What both sides of a handoff agree on, besides its name. The source repeats it in its
-/// greeting, so that a target can refuse for ever a handoff that it never heard of.
+/// The parameters of a handoff that both sides agree on. The source repeats them in its greeting,
+/// so that a target can permanently refuse a handoff that it has no record of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Terms {
-    /// The other side.
+    /// The other shard.
     pub peer: Server,
-    /// What moves.
+    /// The ranges being handed off.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
-    /// The epoch at which the target will own it.
+    /// The epoch at which the target will own the ranges.
     pub epoch: Epoch,
 }
 
 impl Handoff {
-    /// What it agrees on with the other side.
+    /// The parameters agreed with the peer.
     #[must_use]
     pub fn terms(&self) -> Terms {
         Terms { peer: self.peer.clone(), ranges: self.ranges.clone(), epoch: self.epoch }
     }
 
-    /// Whether this is the handoff of these terms, on this kind of side.
     pub(crate) fn agrees(&self, terms: &Terms) -> bool {
         self.peer == terms.peer && self.ranges == terms.ranges && self.epoch == terms.epoch
     }
 
-    /// The state, if this node is the source.
+    /// The state, if this shard is the source.
     #[must_use]
     pub const fn source(&self) -> Option<SourceState> {
         match self.side {
@@ -132,7 +131,7 @@ impl Handoff {
         }
     }
 
-    /// The state, if this node is the target.
+    /// The state, if this shard is the target.
     #[must_use]
     pub const fn target(&self) -> Option<TargetState> {
         match self.side {

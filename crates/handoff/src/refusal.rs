@@ -1,76 +1,74 @@
-//! Pure. Why a node refuses a request of the coordinator; nothing was changed.
+//! Pure. The errors with which a shard refuses ownership requests and handoff events.
 
 use ring::{MAX_EPOCH, RingRange};
 
 use crate::{Epoch, HandoffId, Incarnation, MAX_TERM, Server};
 
-/// The most handoffs that may be open at one node at a time.
+/// The maximum number of open handoffs on one shard.
 pub const MAX_OPEN_HANDOFFS: usize = 256;
 
-/// A refused request and its reason.
+/// The reason that a shard refused a request or an event. A refusal leaves ownership unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[allow(missing_docs, reason = "each variant says it in its message")]
+#[allow(missing_docs, reason = "each variant is documented by its error message")]
 pub enum Refusal {
-    #[error("the term is old: a coordinator of term {seen} has taken over")]
+    #[error("stale term: a coordinator with term {seen} has taken over")]
     OldTerm { seen: u64 },
-    #[error("the request is for incarnation {asked} of this server; this volume is {own}")]
+    #[error("the request is for incarnation {asked} of this shard; this volume is {own}")]
     OtherIncarnation { asked: Incarnation, own: Incarnation },
-    #[error("there is no term {asked}: the highest is {MAX_TERM}")]
+    #[error("term {asked} exceeds the maximum of {MAX_TERM}")]
     ImpossibleTerm { asked: u64 },
-    #[error("there is no epoch {asked}: the highest is {MAX_EPOCH}")]
+    #[error("epoch {asked} exceeds the maximum of {MAX_EPOCH}")]
     ImpossibleEpoch { asked: Epoch },
-    #[error("the request names cluster {asked}; this volume belongs to {own}")]
+    #[error("the request is for cluster {asked}; this volume belongs to {own}")]
     OtherCluster { asked: String, own: String },
     #[error("the ring document is invalid: {reason}")]
     InvalidRing { reason: String },
-    #[error("ring epoch {recorded} is recorded here; {asked} is older")]
+    #[error("ring epoch {asked} is older than the recorded epoch {recorded}")]
     OldRing { asked: Epoch, recorded: Epoch },
-    #[error("another ring document of epoch {epoch} is recorded here")]
+    #[error("a different ring document is already recorded for epoch {epoch}")]
     OtherRing { epoch: Epoch },
-    #[error("the ring document forgets the dead incarnation {incarnation}; they are kept for ever")]
+    #[error("the ring document omits dead incarnation {incarnation}, which must stay listed")]
     DeadForgotten { incarnation: String },
-    #[error("ring epoch {asked} must be recorded here first; {recorded} is")]
+    #[error("ring epoch {asked} must be recorded first; the recorded epoch is {recorded}")]
     RingNotRecorded { asked: Epoch, recorded: Epoch },
-    #[error("ring epoch {epoch} still lists this server")]
+    #[error("ring epoch {epoch} still lists this shard")]
     StillListed { epoch: Epoch },
-    #[error("the recorded ring document does not list this server's incarnation {incarnation}")]
+    #[error("the recorded ring document does not list this shard's incarnation {incarnation}")]
     NotListed { incarnation: Incarnation },
-    #[error("there are no ranges in the request")]
+    #[error("the request contains no ranges")]
     NoRanges,
-    #[error("this server owns some of the ranges: {} to {}", .range.start(), .range.last())]
+    #[error("this shard already owns {} to {}", .range.start(), .range.last())]
     Owns { range: RingRange },
-    #[error("this server does not own {} to {}", .range.start(), .range.last())]
+    #[error("this shard does not own {} to {}", .range.start(), .range.last())]
     OwnsNot { range: RingRange },
-    #[error("handoff {id} is open over some of the ranges")]
+    #[error("the ranges overlap open handoff {id}")]
     OpenHandoff { id: HandoffId },
-    #[error("handoff {id} is known here with other ranges, peer, epoch or role")]
+    #[error("handoff {id} is already recorded with different ranges, peer, epoch or role")]
     OtherHandoff { id: HandoffId },
-    #[error("handoff {id} is not known here")]
+    #[error("unknown handoff {id}")]
     UnknownHandoff { id: HandoffId },
-    #[error("handoff {id} is decided; moving the ranges back is a new handoff")]
+    #[error("handoff {id} is already decided; moving the ranges back requires a new handoff")]
     Decided { id: HandoffId },
-    #[error("epoch {asked} is not above {highest}, the highest that these ranges had here")]
+    #[error("epoch {asked} must exceed {highest}, the highest recorded for these ranges")]
     EpochTooLow { asked: Epoch, highest: Epoch },
-    #[error("the ranges are fenced: refused below epoch {fence}, asked {asked}")]
+    #[error("the ranges are fenced at epoch {fence}, above the requested epoch {asked}")]
     Fenced { asked: Epoch, fence: Epoch },
-    #[error("all of the ranges must be fenced here at epoch {asked} before they are granted")]
+    #[error("all of the ranges must be fenced at epoch {asked} before they are granted")]
     NotFenced { asked: Epoch },
-    #[error("this server has taken the one bootstrap grant of its life")]
+    #[error("this shard has already accepted its bootstrap grant")]
     AlreadyGranted,
-    #[error("retired at ring epoch {epoch}; only a newer committed ring that lists it ends this")]
+    #[error("this shard retired at ring epoch {epoch}; no newer committed ring lists it")]
     Retired { epoch: Epoch },
     #[error("handoff {id} is not finished on both sides")]
     UnfinishedHandoff { id: HandoffId },
-    #[error(
-        "old records in some of the ranges are being deleted before the ranges come; ask again"
-    )]
+    #[error("old records in the ranges are still being deleted; retry")]
     Preparing,
-    #[error("{MAX_OPEN_HANDOFFS} handoffs are open here; wait until some are done")]
+    #[error("{MAX_OPEN_HANDOFFS} handoffs are already open; retry when some have finished")]
     TooManyHandoffs,
     #[error("{} is dead in the recorded ring document", .server.name)]
     PeerDead { server: Server },
-    #[error("a server hands nothing to itself")]
+    #[error("a shard cannot hand off ranges to itself")]
     OwnPeer,
-    #[error("the peer contradicts what is recorded of handoff {id}: {contradiction}")]
+    #[error("the peer contradicts the recorded state of handoff {id}: {contradiction}")]
     Contradiction { id: HandoffId, contradiction: String },
 }

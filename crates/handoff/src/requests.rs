@@ -1,6 +1,5 @@
-//! Pure. The coordinator's requests: each is accepted by these rules or refused with its reason,
-//! and a repeat is answered from the record. A refused request changes nothing. All of them come
-//! after their head, [`Decisions::take_head`].
+//! Pure. The rules for accepting the coordinator's requests. Requests are idempotent, and a refused
+//! request changes nothing. The caller must call [`Decisions::take_head`] before each of them.
 
 use std::cmp::Ordering;
 
@@ -18,13 +17,13 @@ use crate::{Epoch, HandoffId};
 /// How a request was accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acceptance {
-    /// It is new, and recorded (or may be, where it was only checked).
+    /// The request is new. It has been recorded or, if it was only checked, can be.
     New,
-    /// It is on record already; nothing is done a second time.
+    /// The request was already recorded, and has no further effect.
     Repeat,
 }
 
-/// What is on record already is a repeat, or something else under the same name.
+/// Accepts a duplicate of a recorded request, and refuses one that conflicts with it.
 fn repeat(is_same: bool, otherwise: Refusal) -> Result<Acceptance, Refusal> {
     if is_same { Ok(Acceptance::Repeat) } else { Err(otherwise) }
 }
@@ -33,8 +32,8 @@ impl Decisions {
     /// Records a ring document.
     ///
     /// # Errors
-    /// It is of another cluster, is older than the recorded one, differs from it in its members at
-    /// the same epoch, or forgets a dead incarnation.
+    /// Fails if the document is for another cluster, is older than the recorded one, has different
+    /// members at the same epoch, or omits a dead incarnation.
     pub fn record_ring(&mut self, document: RingDocument) -> Result<Acceptance, Refusal> {
         let own = self.cluster.to_string();
         if document.cluster != own {
@@ -60,7 +59,7 @@ impl Decisions {
         Ok(Acceptance::New)
     }
 
-    /// Ends a retirement where a newer committed ring lists this server again.
+    /// Brings this shard out of retirement if a newer committed ring document lists it again.
     pub fn observe_committed(&mut self, committed: &RingDocument) {
         let relisted = self.retired.is_some_and(|retired| committed.epoch > retired);
         if relisted && self.server.is_member_of(committed) {
@@ -69,11 +68,12 @@ impl Decisions {
         }
     }
 
-    /// Whether this node may be the target of a handoff; the shell deletes old records in the
-    /// ranges before it records that.
+    /// Checks whether this shard can be the target of a handoff. The caller then deletes any old
+    /// records in the ranges before it calls [`Self::accept_receive`].
     ///
     /// # Errors
-    /// A rule of step 1 forbids it.
+    /// Fails if the terms are invalid or conflict with another handoff, the epoch is too low, or
+    /// this shard is retired, already owns some of the ranges or has too many open handoffs.
     pub fn check_receive(&self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
         check_possible(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
@@ -91,24 +91,25 @@ impl Decisions {
         Ok(Acceptance::New)
     }
 
-    /// Records RECEIVING. The ranges hold no record on this disk any more.
+    /// Records RECEIVING. The caller must have deleted all records in the ranges.
     ///
     /// # Errors
-    /// As [`Self::check_receive`].
+    /// Fails in the same cases as [`Self::check_receive`].
     pub fn accept_receive(&mut self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
         let acceptance = self.check_receive(id, terms)?;
         if acceptance == Acceptance::New {
-            // What comes back is not trimmed any more.
+            // A pending trim must not delete the incoming records.
             self.shorten_trims(&terms.ranges, |_| true);
             self.add_handoff(id, Side::Target(TargetState::Receiving), terms);
         }
         Ok(acceptance)
     }
 
-    /// Records COPYING.
+    /// Records COPYING, which makes this shard the source of a handoff.
     ///
     /// # Errors
-    /// This node does not own all of the ranges, or another rule of step 2 forbids it.
+    /// Fails if the terms are invalid or conflict with another handoff, the epoch is too low, or
+    /// this shard does not own all of the ranges or has too many open handoffs.
     pub fn accept_give(&mut self, id: HandoffId, terms: &Terms) -> Result<Acceptance, Refusal> {
         check_possible(terms.epoch)?;
         if let Some(known) = self.handoffs.get(&id) {
@@ -124,12 +125,12 @@ impl Decisions {
         Ok(Acceptance::New)
     }
 
-    /// Whether these empty ranges may be granted; the shell deletes old records in them before it
-    /// records that.
+    /// Checks whether this shard can be granted `ranges` without data. The caller then deletes any
+    /// old records in them before it calls [`Self::accept_grant`].
     ///
     /// # Errors
-    /// It is neither the one bootstrap grant nor covered by fences of exactly this epoch, or it was
-    /// planned for another ring than the one that is recorded here.
+    /// Fails unless this is the bootstrap grant or the ranges are fenced at exactly `epoch`. Also
+    /// fails if `ring_epoch` is not the epoch of the recorded ring document.
     pub fn check_grant(
         &self,
         ranges: &RangeSet,
@@ -145,7 +146,7 @@ impl Decisions {
         } else {
             self.check_regrant(ranges, epoch)
         }?;
-        // A late one of an older ring may have gone to somebody else since.
+        // A late grant from an older ring may cover ranges that another shard has since received.
         if acceptance == Acceptance::New && !planted::is(Bug::GrantOfOtherRing) {
             let recorded = self.ring_epoch();
             match ring_epoch.cmp(&recorded) {
@@ -159,10 +160,10 @@ impl Decisions {
         Ok(acceptance)
     }
 
-    /// Records the grant. The ranges hold no record on this disk any more.
+    /// Records a grant. The caller must have deleted all records in the ranges.
     ///
     /// # Errors
-    /// As [`Self::check_grant`].
+    /// Fails in the same cases as [`Self::check_grant`].
     pub fn accept_grant(
         &mut self,
         ranges: &RangeSet,
@@ -180,16 +181,16 @@ impl Decisions {
         Ok(acceptance)
     }
 
-    /// Records a fence: these ranges are refused below this epoch from now on.
+    /// Records a fence, which refuses any later claim to `ranges` below `epoch`.
     ///
     /// # Errors
-    /// This node owns some of the ranges, or may come to own them by an open handoff.
+    /// Fails if this shard owns some of the ranges, or an open handoff overlaps them.
     pub fn fence(&mut self, ranges: &RangeSet, epoch: Epoch) -> Result<Acceptance, Refusal> {
         check_possible(epoch)?;
         if ranges.is_empty() {
             return Err(Refusal::NoRanges);
         }
-        // The grant that followed this fence may be recorded already.
+        // Check for a duplicate first: the grant that followed this fence may already be recorded.
         let fenced = self.fences.ranges_where(|fence| *fence >= epoch);
         if fenced.covers(ranges) {
             return Ok(Acceptance::Repeat);
@@ -200,12 +201,12 @@ impl Decisions {
         Ok(Acceptance::New)
     }
 
-    /// Records RETIRED. Records that are still to be deleted do not matter: whoever receives ranges
-    /// deletes old ones before.
+    /// Records RETIRED. Pending trims do not prevent this, because a shard always deletes old
+    /// records before it receives ranges.
     ///
     /// # Errors
-    /// This node owns something or has an unfinished handoff, or the ring of this epoch lists it or
-    /// is not recorded here.
+    /// Fails if this shard owns a range, has an unfinished handoff, is listed in its recorded ring
+    /// document, or has not yet recorded `ring_epoch`.
     pub fn retire(&mut self, ring_epoch: Epoch) -> Result<Acceptance, Refusal> {
         check_possible(ring_epoch)?;
         if self.retired.is_some_and(|retired| retired >= ring_epoch) {
@@ -230,11 +231,11 @@ impl Decisions {
         Ok(Acceptance::New)
     }
 
-    /// Whether a handoff may still be asked not to happen. What comes of it is an event of the
-    /// handoff: the source drops it, or asks the target to decide; the target refuses it.
+    /// Checks whether a handoff can still be cancelled. The cancellation itself is an event: a
+    /// source drops the handoff or requests a decision, and a target refuses it.
     ///
     /// # Errors
-    /// It is unknown, or the target owns the ranges already.
+    /// Fails if the handoff is unknown or the target already owns the ranges.
     pub fn check_cancel(&self, id: HandoffId) -> Result<(), Refusal> {
         let handoff = self.handoffs.get(&id).ok_or(Refusal::UnknownHandoff { id })?;
         match handoff.side {
@@ -266,7 +267,7 @@ impl Decisions {
         Ok(())
     }
 
-    /// An epoch is used once: whoever owned a point later than this is not to be forgotten.
+    /// Requires an epoch above the floor, so that a stale request cannot override a later owner.
     fn check_epoch(&self, ranges: &RangeSet, asked: Epoch) -> Result<(), Refusal> {
         let highest = highest_in(&self.floors, ranges);
         let is_later = asked > highest || planted::is(Bug::SkipEpochCheckOnNode);

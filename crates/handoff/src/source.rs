@@ -1,69 +1,69 @@
-//! Pure. The source's side of one handoff: what it durably is, and what each event makes of it.
+//! Pure. The state machine of a handoff's source.
 //!
-//! From `Frozen` on the source takes nothing back by itself, on any timer: only the target's
-//! answer, or the user's acceptance of a loss, ends it.
+//! Once frozen, the source never takes the ranges back on a timeout. Only the target's decision, or
+//! the user's acceptance of data loss, ends the freeze.
 
 use serde::{Deserialize, Serialize};
 
-/// What the source has durably decided.
+/// The durable state of a handoff at its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum SourceState {
-    /// Streams the ranges and serves them as before.
+    /// The source streams the ranges and still serves them.
     Copying,
-    /// Commands on the ranges are held until the target has decided.
+    /// Commands on the ranges are held until the target decides.
     Frozen,
-    /// The target owns the ranges; it does not yet know that this is recorded here.
+    /// The target owns the ranges, and has yet to acknowledge that the source recorded this.
     Given,
-    /// Given up while copying; the target does not yet know.
+    /// The handoff was cancelled while copying, and the target has yet to acknowledge that.
     Dropped,
-    /// The target owns the ranges and both sides know.
+    /// The target owns the ranges, and no messages remain to be exchanged.
     GivenSettled,
-    /// Never happens, and both sides know or need not.
+    /// The handoff was aborted, and no messages remain to be exchanged.
     DroppedSettled,
 }
 
 impl SourceState {
-    /// Whether the handoff still binds the ranges at the source.
+    /// Whether the handoff blocks other handoffs of its ranges at the source.
     #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Copying | Self::Frozen)
     }
 
-    /// Whether nothing remains to be told or asked.
+    /// Whether the source has nothing left to send or wait for.
     #[must_use]
     pub const fn is_finished(self) -> bool {
         matches!(self, Self::GivenSettled | Self::DroppedSettled)
     }
 }
 
-/// What can happen to a source.
+/// An input to the source's state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum SourceEvent {
-    /// Begin, or go on after a restart or a lost connection.
+    /// The handoff starts, or resumes after a restart or a lost connection.
     Resume,
-    /// The scan is done, the backlog is small and the target was heard from just now.
+    /// The scan is done, the backlog is small and the target has responded recently.
     CaughtUp,
-    /// The coordinator, or a flush of the ranges, wants the handoff not to happen.
+    /// The coordinator, or a flush of the ranges, cancels the handoff.
     Cancel,
-    /// The pause has lasted longer than it should.
+    /// The freeze has exceeded its time limit.
     PauseLimit,
-    /// The target owns the ranges by this handoff.
+    /// The target has taken ownership through this handoff.
     Yes,
     /// The target has durably refused the handoff.
     No,
-    /// The target has not got everything yet.
+    /// The target has not received everything yet.
     NotYet,
-    /// The target has durably recorded what it was told (`Given` or `Dropped`).
+    /// The target has persisted the source's final state (`Given` or `Dropped`).
     Settled,
-    /// A recorded ring document says that the target's incarnation is dead.
+    /// The recorded ring document declares the target dead.
     TargetDead,
-    /// The user has accepted what the dead target may have acknowledged as lost.
+    /// The user has accepted the loss of any writes that the dead target acknowledged.
     Release,
 }
 
 impl SourceEvent {
-    /// Every event, for tables.
+    /// All events.
     pub const ALL: [Self; 10] = [
         Self::Resume,
         Self::CaughtUp,
@@ -78,23 +78,23 @@ impl SourceEvent {
     ];
 }
 
-/// What the shell has to do about a step, once the new state is durable; the rest follows from the
-/// state itself.
+/// An action for the caller to perform once the new state is durable. All other behaviour follows
+/// from the state itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SourceEffect {
-    /// Make the target decide now, one way or the other.
+    /// Request an immediate decision from the target.
     AskDecide,
-    /// Stop capturing.
+    /// Stop capturing writes.
     CloseCapture,
-    /// Tell the target, until it has recorded it, that GIVEN is recorded.
+    /// Send GIVEN to the target until it acknowledges.
     TellGiven,
-    /// Tell the target, until it has recorded it, that the handoff is dropped.
+    /// Send DROPPED to the target until it acknowledges.
     TellDropped,
 }
 
-/// The source's side of the protocol: what an event makes of a state, and what is to be done.
-/// `None` where the event cannot happen in this state: a peer or a disk went back behind what it
-/// had promised, and the ranges must not be served until that is looked at.
+/// The source's transition function. Returns `None` if the event is impossible in this state, which
+/// means that a peer or a disk has lost durable state. The ranges must then not be served until the
+/// cause has been investigated.
 pub(crate) fn step(
     state: SourceState,
     event: SourceEvent,
@@ -122,7 +122,7 @@ pub(crate) fn step(
         | (In::Dropped | In::DroppedSettled, On::Yes | On::Release)
         | (In::Given | In::GivenSettled, On::Release) => return None,
 
-        // The state says what to do, or it is a late repeat, or was overtaken.
+        // The event is a late duplicate, is obsolete, or needs no action beyond the current state.
         _ => (state, &[]),
     };
     Some(step)

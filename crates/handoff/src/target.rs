@@ -1,63 +1,63 @@
-//! Pure. The target's side of one handoff. Its durable `Owned` is the decision.
+//! Pure. The state machine of a handoff's target. Persisting `Owned` is the commit point.
 //!
-//! Deciding and applying share one serial section in the shell: after `Owned` or `Refused`
-//! nothing of the handoff is applied.
+//! The caller must serialize decisions with the application of records: no record from the handoff
+//! may be applied after `Owned` or `Refused`.
 
 use serde::{Deserialize, Serialize};
 
-/// What the target has durably decided.
+/// The durable state of a handoff at its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum TargetState {
-    /// Nothing is recorded under this name.
+    /// The target has no record of the handoff.
     Unknown,
-    /// Applies what comes.
+    /// The target applies incoming records.
     Receiving,
-    /// Owns the ranges; the source has not yet confirmed that it knows.
+    /// The target owns the ranges, and the source has yet to confirm that it recorded this.
     Owned,
-    /// Will never own by this handoff. May be forgotten: the epoch floor of its ranges refuses it.
+    /// The handoff can never succeed. It may be forgotten, because the epoch floor also refuses it.
     Refused,
-    /// Owned the ranges by it, and the source has durably recorded so.
+    /// The target took ownership, and the source has recorded this or is dead.
     OwnedSettled,
 }
 
 impl TargetState {
-    /// Whether no other handoff of the same ranges may start at the target.
+    /// Whether the handoff blocks other handoffs of its ranges at the target.
     #[must_use]
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Receiving | Self::Owned)
     }
 
-    /// Whether the record binds nobody any more.
+    /// Whether the handoff needs no further action and may be forgotten.
     #[must_use]
     pub const fn is_finished(self) -> bool {
         matches!(self, Self::Unknown | Self::Refused | Self::OwnedSettled)
     }
 }
 
-/// What can happen to a target.
+/// An input to the target's state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TargetEvent {
-    /// The source greets while it copies.
+    /// The source connects while it is copying.
     Hello,
-    /// Point and watermark of this attempt's END are reached; with the record all is durable.
+    /// The stream has reached its END cursor. The data becomes durable along with the new state.
     Reached,
-    /// The frozen source asks how it stands.
+    /// The frozen source queries the target's state.
     Decide,
-    /// The frozen source asks for a decision at once; END is not reached.
+    /// The frozen source requests an immediate decision, before the stream has reached END.
     DecideNow,
     /// The source has durably recorded that the target owns the ranges.
     Given,
     /// The source has durably dropped the handoff.
     Dropped,
-    /// The coordinator wants the handoff not to happen.
+    /// The coordinator cancels the handoff.
     Cancel,
-    /// A recorded ring document says that the source's incarnation is dead.
+    /// The recorded ring document declares the source dead.
     SourceDead,
 }
 
 impl TargetEvent {
-    /// Every event, for tables.
+    /// All events.
     pub const ALL: [Self; 8] = [
         Self::Hello,
         Self::Reached,
@@ -70,21 +70,21 @@ impl TargetEvent {
     ];
 }
 
-/// What the target answers, once the new state is durable.
+/// The reply to send to the source once the new state is durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TargetEffect {
-    /// Answer YES.
+    /// Reply YES: the target has taken ownership.
     AnswerYes,
-    /// Answer NO.
+    /// Reply NO: the target has refused the handoff.
     AnswerNo,
-    /// Answer NOT_YET, with the durable cursor.
+    /// Reply NOT_YET, with the durable cursor.
     AnswerNotYet,
-    /// Answer SETTLED: what the source told is recorded.
+    /// Reply SETTLED: the target has recorded the source's final state.
     AnswerSettled,
 }
 
-/// The target's side of the protocol: what an event makes of a state, and what is answered. `None`
-/// where the event cannot happen in this state, as at the source.
+/// The target's transition function. Returns `None` if the event is impossible in this state, which
+/// means that a peer or a disk has lost durable state.
 pub(crate) fn step(
     state: TargetState,
     event: TargetEvent,
@@ -95,7 +95,7 @@ pub(crate) fn step(
     let step: (TargetState, &[TargetEffect]) = match (state, event) {
         (In::Unknown, On::Hello | On::Decide | On::DecideNow) => (In::Refused, &[Do::AnswerNo]),
         (In::Unknown, On::Dropped) => (In::Refused, &[Do::AnswerSettled]),
-        // It was settled here and forgotten since: else it would still be known.
+        // Only finished handoffs are forgotten, so this one has already been settled.
         (In::Unknown, On::Given) => (state, &[Do::AnswerSettled]),
 
         (In::Receiving, On::Hello | On::Decide) => (state, &[Do::AnswerNotYet]),

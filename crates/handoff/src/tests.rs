@@ -1,4 +1,4 @@
-//! Tests of the rules, the tables and the protocol as a whole.
+//! Fixtures for the tests of the request rules and the state machines.
 
 mod cursor;
 mod head;
@@ -15,7 +15,7 @@ pub(crate) fn server(number: u128) -> Server {
     Server { name: format!("kv-{number}"), incarnation: Incarnation(0x100 + number) }
 }
 
-/// The head of a request of this term for the first volume of that server.
+/// A request header with the given term, for the first volume of shard `number`.
 pub(crate) fn head(number: u128, term: u64) -> Head {
     Head { term, incarnation: server(number).incarnation }
 }
@@ -57,7 +57,7 @@ pub(crate) fn document(epoch: u64, members: &[u128]) -> RingDocument {
     }
 }
 
-/// A node that owns `ranges` by the bootstrap grant.
+/// A shard that owns `ranges` through its bootstrap grant.
 pub(crate) fn owner(number: u128, ranges: &RangeSet) -> Decisions {
     let mut decisions = node(number);
     decisions.record_ring(document(1, &[0, 1, 2])).unwrap();

@@ -1,31 +1,31 @@
-//! Shell. Known mistakes, to be planted into a test build one at a time: each has to be caught, by
-//! the tests of the product or by the search of `testing/model`.
+//! Shell. Deliberate bugs that a test build can enable one at a time. The product's tests or the
+//! model checker in `testing/model` must catch each of them.
 //!
-//! The code asks [`is`] where a careless engineer would have made the mistake. Without the feature
-//! `planted` the answer is a constant, and the compiler leaves nothing of the question. With it the
-//! environment variable [`VARIABLE`] names the bug of the whole process.
+//! Code calls [`is`] at the place where the mistake could plausibly be made. Without the `planted`
+//! feature, that call is a constant `false` and is compiled out. With the feature, the environment
+//! variable [`VARIABLE`] selects one bug for the whole process.
 
 use std::fmt;
 
-/// Names the bug in a build that has them.
+/// The environment variable that selects the bug.
 pub const VARIABLE: &str = "RINGKV_PLANTED_BUG";
 
-/// Whether this build has bugs to choose from.
+/// Whether this build includes the planted bugs.
 pub const IS_ENABLED: bool = cfg!(feature = "planted");
 
 macro_rules! bugs {
     ($($(#[$doc:meta])* $bug:ident = $name:literal,)*) => {
-        /// A known mistake.
+        /// A planted bug.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum Bug {
             $($(#[$doc])* $bug,)*
         }
 
         impl Bug {
-            /// Every bug, for tables.
+            /// All bugs.
             pub const ALL: &[Self] = &[$(Self::$bug,)*];
 
-            /// Its name, as [`VARIABLE`] has it.
+            /// The name that selects this bug in [`VARIABLE`].
             #[must_use]
             pub const fn name(self) -> &'static str {
                 match self {
@@ -33,7 +33,7 @@ macro_rules! bugs {
                 }
             }
 
-            /// The bug of that name.
+            /// Looks up a bug by name.
             #[must_use]
             pub fn named(name: &str) -> Option<Self> {
                 Self::ALL.iter().copied().find(|bug| bug.name() == name)
@@ -43,131 +43,131 @@ macro_rules! bugs {
 }
 
 bugs! {
-    /// A write is answered when it is committed, not when it is on disk.
+    /// A write is acknowledged when it is committed, before it is on disk.
     AckBeforeFsync = "ack-before-fsync",
-    /// The source deletes what it has sent when it has sent it, not when the target owns it.
+    /// The source deletes its records at the end of the stream, before the target owns them.
     DeleteSourceAtStreamEnd = "delete-source-at-stream-end",
-    /// The target owns the ranges as soon as something of them is on its disk.
+    /// The target takes ownership as soon as the first batch is on its disk.
     TargetServesOnFirstBatch = "target-serves-on-first-batch",
-    /// What is written to a range while it is copied is not sent.
+    /// Writes to a range during its handoff are not sent to the target.
     DropWritesDuringCopy = "drop-writes-during-copy",
-    /// The target keeps the record that comes last, not the newest one.
+    /// The target keeps the record that arrives last instead of the newest version.
     DeltaNewestByArrival = "delta-newest-by-arrival",
-    /// A node takes handoffs and grants of any epoch.
+    /// A shard accepts handoffs and grants at any epoch.
     SkipEpochCheckOnNode = "skip-epoch-check-on-node",
-    /// A router never takes another ring than its first one.
+    /// A router never updates its first ring.
     RouterKeepsOldRing = "router-keeps-old-ring",
-    /// Before lost ranges are granted anew, one node only has promised not to claim them.
+    /// Lost ranges are granted again after only one shard has fenced them.
     FenceOnlyFirstNode = "fence-only-first-node",
-    /// The operator deletes whatever claim has the name at that time.
+    /// The operator deletes whichever PVC currently has the name.
     OperatorDeletesPvcByName = "operator-deletes-pvc-by-name",
-    /// The operator lowers the StatefulSet before servers have given away what they own.
+    /// The operator scales the StatefulSet down before the shards have handed off their ranges.
     ScaleSetBeforeDrainReport = "scale-set-before-drain-report",
-    /// A server that has retired takes ranges again without being listed.
+    /// A retired shard accepts ranges without being listed in the ring again.
     RetiredDiskRejoins = "retired-disk-rejoins",
-    /// The record that arrives has no expiry.
+    /// A record loses its TTL in a handoff.
     TtlLostInTransfer = "ttl-lost-in-transfer",
-    /// That a key was deleted while its range was copied is not sent.
+    /// Deletions in a range during its handoff are not sent to the target.
     DelNotTransferred = "del-not-transferred",
-    /// A node takes part in two undecided handoffs of the same ranges.
+    /// A shard takes part in two undecided handoffs of the same ranges.
     OverlappingHandoffs = "overlapping-handoffs",
-    /// A target gives ranges on before their source has recorded that they are given.
+    /// A target hands ranges off again before their source has recorded GIVEN.
     GiveOnBeforeSettled = "give-on-before-settled",
-    /// A node takes a grant that was planned for another ring than the one that it has recorded.
+    /// A shard accepts a grant that was planned for a ring other than its recorded one.
     GrantOfOtherRing = "grant-of-other-ring",
-    /// A node carries out what was asked of another volume of its name.
+    /// A shard executes a request intended for another volume with the same name.
     RequestForOtherVolume = "request-for-other-volume",
     /// A transaction runs although a watched key has changed.
     ExecIgnoresWatch = "exec-ignores-watch",
-    /// A transaction runs where its first key is served, and others are being handed over.
+    /// A transaction runs if its first key is served, even while other keys are being handed off.
     ExecChecksFirstCommand = "exec-checks-first-command",
-    /// A script runs where its first key is served, and others are being handed over.
+    /// A script runs if its first key is served, even while other keys are being handed off.
     ScriptChecksFirstKey = "script-checks-first-key",
     /// A script that runs out of memory fails with an ordinary error, and keeps its writes.
     ScriptOutOfMemoryCommits = "script-out-of-memory-commits",
-    /// What a command writes goes to disk one by one, so that a crash leaves a part of it.
+    /// A command's writes go to disk one by one, so a crash can leave only some of them.
     WritesApart = "writes-apart",
     /// Keys are served while they move to the slots of their hash tags.
     ServeMovingTags = "serve-moving-tags",
-    /// A script or a transaction that hits a limit keeps what it has written until then.
+    /// A script or transaction that hits a limit keeps its earlier writes.
     LimitKeepsWrites = "limit-keeps-writes",
     /// WATCH misses a key that is created and deleted again.
     WatchMissesRecreation = "watch-misses-recreation",
-    /// Commands that were received are dropped when their replies cannot be delivered.
+    /// Received commands are dropped if their replies cannot be delivered.
     CloseDropsCommands = "close-drops-commands",
-    /// The source of a RENAME between shards can be changed, or renamed again, meanwhile.
+    /// The source key of a cross-shard RENAME can be modified or renamed while it is in progress.
     RenameWithoutLock = "rename-without-lock",
     /// A late message commits a RENAME that was aborted.
     CommitAfterAbort = "commit-after-abort",
     /// The target of a RENAME forgets the commit before the source is deleted.
     CommitForgottenEarly = "commit-forgotten-early",
-    /// The copy that leads answers reads without asking whether it still does.
+    /// The leader serves reads without confirming that it is still the leader.
     ReadWithoutLease = "read-without-lease",
-    /// The lease of a leader counts from the answer of the other copies, not from its question.
+    /// The lease starts when the responses arrive instead of when the request was sent.
     LeaseFromAnswer = "lease-from-answer",
-    /// A copy that was just started votes, although it may have confirmed a lease before.
+    /// A replica votes right after a restart, although it may have confirmed a running lease.
     VoteAfterStart = "vote-after-start",
-    /// A leader keeps its lease while it hands the leadership over.
+    /// A leader keeps its lease during a leadership transfer.
     LeaseDuringHandover = "lease-during-handover",
-    /// A copy forgets at a restart for whom it has voted.
+    /// A replica forgets its vote when it restarts.
     VoteForgotten = "vote-forgotten",
-    /// A copy confirms what is not on its disk yet.
+    /// A replica acknowledges entries that are not yet on its disk.
     ConfirmBeforeSync = "confirm-before-sync",
-    /// A server answers although another copy may act as it by now.
+    /// A replica serves its shard although another replica may have taken over.
     ServeWithoutLease = "serve-without-lease",
-    /// A write is answered when it is proposed, not when most copies have it.
+    /// A write is acknowledged when it is proposed, before a quorum has it.
     AnswerBeforeCommit = "answer-before-commit",
-    /// All that is in the log of a copy counts as committed when it starts.
+    /// A replica treats its whole log as committed when it starts.
     TailCountsAtStart = "tail-counts-at-start",
-    /// The files for a new copy lack the last writes, which are in memory only.
+    /// The snapshot for a new replica lacks the latest writes, which are only in memory.
     FillSkipsLastWrites = "fill-skips-last-writes",
-    /// A copy that has lost its disk votes as the one that it was.
+    /// A replica that has lost its disk votes under its old id.
     EmptiedCopyKeepsName = "emptied-copy-keeps-name",
-    /// A new copy counts in majorities before it has what the others have.
+    /// A new replica becomes a voter before it has caught up.
     VotesBeforeFull = "votes-before-full",
-    /// The limit of versions is kept by the leader alone.
+    /// The version clock's limit is stored only on the leader instead of being replicated.
     ClockLimitNotInLog = "clock-limit-not-in-log",
-    /// Entries go to the memtable when they are written, so tables hold what is not committed.
+    /// Entries enter the memtable when they are appended, so tables hold uncommitted data.
     UncommittedInTables = "uncommitted-in-tables",
-    /// A leader takes its successor's entry for its own, and so finishes a handoff or a write.
+    /// A deposed leader mistakes its successor's entry for its own, and completes the operation.
     DeposedLeaderFinishes = "deposed-leader-finishes",
-    /// A leader whose reads wait for the disk keeps the leadership.
+    /// A leader whose disk reads hang does not transfer leadership.
     HangingLeaderStays = "hanging-leader-stays",
-    /// The leadership is given to a copy that lags.
+    /// Leadership is transferred to a lagging replica.
     LaggingSuccessor = "lagging-successor",
-    /// Only the library refuses votes during a lease, and a message of a later term ends that.
+    /// Only raft-rs refuses votes during a lease, and a message from a later term resets that.
     PromiseLeftToLibrary = "promise-left-to-library",
-    /// The commit index is stored with the term, before its entries, and is trusted at a start.
+    /// The commit index is stored with the term, before its entries, and is trusted at startup.
     CommitBeforeEntries = "commit-before-entries",
     /// A heartbeat commits whatever entries the follower has up to its commit index.
     HeartbeatCommitsBlindly = "heartbeat-commits-blindly",
-    /// A leader that has been removed from its group goes on leading.
+    /// A leader that has been removed from its group keeps leading.
     RemovedLeaderStays = "removed-leader-stays",
-    /// After a crash a replica goes by members that are two changes behind its own log.
+    /// After a crash, a replica uses a membership that is two changes behind its own log.
     TwoChangesBehind = "two-changes-behind",
 
-    // Only the servers of `testing/model` can make these.
-    /// Decisions are durable before what they rely on is.
+    // The remaining bugs exist only in the shards of `testing/model`.
+    /// Ownership decisions are persisted before the data that they depend on.
     DecideBeforeSync = "decide-before-sync",
-    /// A node serves without its own read of the ring document.
+    /// A shard serves without reading the committed ring document itself.
     ServeUnadmitted = "serve-unadmitted",
-    /// A RECEIVE that comes again deletes again.
+    /// A duplicate RECEIVE deletes the records in its ranges again.
     RepeatedReceiveDeletes = "repeated-receive-deletes",
-    /// What is not on disk yet is streamed.
+    /// The source streams records that are not yet on its disk.
     StreamUnsynced = "stream-unsynced",
-    /// END is sent when FROZEN is recorded, not when it is in force.
+    /// END is sent when FROZEN is recorded, before the freeze takes effect.
     EndBeforeHold = "end-before-hold",
-    /// Below the confirmed point a resumed stream sends nothing again.
+    /// A resumed stream skips newer writes at or below the acknowledged point.
     ResumeByPoint = "resume-by-point",
-    /// A target confirms the newest record that it has seen.
+    /// A target acknowledges the newest record that it has seen instead of the source's cursor.
     ConfirmNewestSeen = "confirm-newest-seen",
-    /// Records are applied after the decision.
+    /// A target applies records after it has decided the handoff.
     ApplyAfterDecision = "apply-after-decision",
-    /// A target refuses what it does not know without recording that.
+    /// A target refuses an unknown handoff without recording the refusal.
     RefuseWithoutRecord = "refuse-without-record",
-    /// A target answers by what it owns now.
+    /// A target replies based on its current ownership instead of the handoff's record.
     AnswerByOwnership = "answer-by-ownership",
-    /// A source takes frozen ranges back when the pause gets long.
+    /// A source takes frozen ranges back after a timeout.
     TakeBackFrozen = "take-back-frozen",
 }
 
@@ -181,19 +181,19 @@ impl fmt::Display for Bug {
 static CHOSEN: std::sync::LazyLock<Option<Bug>> = std::sync::LazyLock::new(|| {
     let name = std::env::var(VARIABLE).ok().filter(|name| !name.is_empty())?;
     let bug = Bug::named(&name);
-    // Without it nothing would be tested.
+    // Ignoring a misspelled name would silently test nothing.
     assert!(bug.is_some(), "{VARIABLE}: no planted bug is called {name}");
     bug
 });
 
-/// Whether the process has the bug.
+/// Whether `bug` is enabled in this process.
 #[cfg(feature = "planted")]
 #[must_use]
 pub fn is(bug: Bug) -> bool {
     *CHOSEN == Some(bug)
 }
 
-/// Whether the bug is there. It is not: this build has none.
+/// Always `false`, because this build has no planted bugs.
 #[cfg(not(feature = "planted"))]
 #[must_use]
 pub const fn is(_bug: Bug) -> bool {

@@ -1,7 +1,7 @@
 use super::*;
 
 #[test]
-fn names_are_distinct_and_read_back() {
+fn names_are_distinct_and_round_trip() {
     for &bug in Bug::ALL {
         assert_eq!(Bug::named(bug.name()), Some(bug));
         assert!(bug.name().chars().all(|c| c.is_ascii_lowercase() || c == '-'), "{bug}");
@@ -11,7 +11,7 @@ fn names_are_distinct_and_read_back() {
 
 #[cfg(not(feature = "planted"))]
 #[test]
-fn a_build_without_the_feature_is_free_of_bugs_as_the_compiler_sees_it() {
+fn without_the_feature_every_bug_is_disabled_at_compile_time() {
     const NONE: bool = {
         let mut at = 0;
         let mut any = IS_ENABLED;

@@ -1,73 +1,73 @@
-//! Pure. The router's side of the protocol: which step follows which answer, and what the client
-//! may be told. No step is ever sent twice by one attempt.
+//! Pure. The router's side of the protocol: chooses the next step from each reply, and determines
+//! the result for the client. An attempt never sends the same step twice.
 
 use bytes::Bytes;
 use planted::Bug;
 
 use crate::{Answer, Rename, Request, Step};
 
-/// Why a step has no [`Answer`].
+/// The failure of a step, with the text of the error reply.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Failure {
-    /// It was not applied, and never will be. The text of the error reply.
+    /// The step was not applied, and never will be.
     Refused(Bytes),
-    /// It may have been applied, or may still be. The text of the error reply.
+    /// The step may have been applied, or may still be.
     Unknown(Bytes),
 }
 
-/// How an attempt ended.
+/// The result of an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// The value has the new name.
+    /// The key was renamed.
     Renamed,
     /// The source does not exist; nothing changed.
     NoSuchKey,
     /// Nothing changed, and another attempt may succeed.
     Aborted,
-    /// Nothing changed if the failure is a refusal. Otherwise the value has one of the two names.
+    /// A step failed. After a refusal nothing changed; otherwise the key has one of its two names.
     Failed(Failure),
 }
 
-/// One attempt to rename a key, or to finish the attempt of another router.
+/// One attempt to rename a key, or to recover another router's attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Attempt {
     rename: Rename,
     state: State,
 }
 
-/// The step that is due.
+/// The state of an attempt, which determines its next step.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum State {
     Trying,
     Opening,
     Locking,
     Committing(Bytes),
-    /// It is not known whether the attempt has committed; this is the outcome if that stays so.
+    /// The attempt may have committed. Holds the outcome to report if that stays unknown.
     Resolving(Outcome),
-    /// The target knows of no commit. That is either an abort, or a commit that another router has
-    /// finished and forgotten. If the source is still locked, it is an abort.
+    /// The target has no commit record: either the attempt was aborted, or another router completed
+    /// it and dropped the record. If the source is still locked, it was aborted.
     UnlockingInDoubt(Outcome),
     Deleting,
-    /// The attempt cannot commit any more, because its only commit was refused or is never sent.
+    /// The attempt can no longer commit, because its only COMMIT was refused or will never be sent.
     Unlocking(Outcome),
-    /// The outcome is final, and this step removes what is left at the target.
+    /// The outcome is final, and this step removes the remaining intent at the target.
     CleaningUp(Outcome, Step),
     Done(Outcome),
 }
 
 impl Attempt {
-    /// An attempt for a client.
+    /// Starts an attempt on behalf of a client.
     pub const fn new(rename: Rename) -> Self {
         Self { rename, state: State::Trying }
     }
 
-    /// Finishes an abandoned rename: completes it if it has committed, and aborts it otherwise.
+    /// Recovers an abandoned rename: completes it if it has committed, and aborts it otherwise.
     pub const fn recover(rename: Rename) -> Self {
         let unknown = Outcome::Failed(Failure::Unknown(Bytes::new()));
         Self { rename, state: State::Resolving(unknown) }
     }
 
-    /// What to send next; `None` when the attempt is over.
+    /// The next request to send, or `None` if the attempt has finished.
     pub fn request(&self) -> Option<Request> {
         let step = match &self.state {
             State::Trying => Step::Try,
@@ -83,7 +83,7 @@ impl Attempt {
         Some(Request { rename: self.rename.clone(), step })
     }
 
-    /// The outcome, as soon as the client may have it. One more request may follow.
+    /// The outcome, as soon as it can be reported to the client. One cleanup request may remain.
     pub const fn outcome(&self) -> Option<&Outcome> {
         match &self.state {
             State::CleaningUp(outcome, _) | State::Done(outcome) => Some(outcome),
@@ -91,8 +91,8 @@ impl Attempt {
         }
     }
 
-    /// Takes the result of [`Self::request`]. Whatever a failed step leaves behind is found by its
-    /// age, and finished with [`Self::recover`].
+    /// Advances the attempt with the result of [`Self::request`]. Intents that a failed step leaves
+    /// behind are detected by their age and cleaned up by [`Self::recover`].
     #[must_use]
     pub fn advance(self, result: Result<Answer, Failure>) -> Self {
         use Failure::{Refused, Unknown};
@@ -124,7 +124,7 @@ impl Attempt {
                 State::Done(unknown)
             }
 
-            // The source is still locked, so nobody can see it until recovery has deleted it.
+            // The source stays locked, and therefore invisible, until recovery deletes it.
             (State::Deleting, Err(_)) if !planted::is(Bug::CommitForgottenEarly) => {
                 State::Done(Renamed)
             }

@@ -8,13 +8,13 @@ use resp::Command;
 use crate::request::number;
 use crate::{Answer, Rename, Request, Step};
 
-/// The most unfinished renames to one key name, beside one lock per database. Further ones wait.
+/// The maximum number of intents per key name, plus one lock per database. Further renames wait.
 pub const MAX_INTENTS: usize = 32;
-/// The age at which routers are asked to finish a rename, because its own router may have died.
-/// Only availability depends on this time: finishing a rename is safe at any moment.
+/// The age at which a rename is reported to routers for recovery, since its own router may have
+/// died. This affects only availability: recovery is safe at any time.
 pub const ABANDONED_AFTER_MS: u64 = 3_000;
 
-/// The words of one stored intent: state, id, database, time, version, source and target.
+/// The fields per stored intent: state, id, database, time, version, source and target.
 const WORDS: usize = 7;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,7 +23,7 @@ enum State {
     Locked,
     /// The key is the target, and the attempt may still commit.
     Open,
-    /// The key is the target and has received the value; the source may not know yet.
+    /// The key is the target and has received the value; the source may still be locked.
     Committed,
 }
 
@@ -41,19 +41,19 @@ impl State {
 struct Intent {
     rename: Rename,
     state: State,
-    /// When it was recorded, in Unix milliseconds.
+    /// When the intent was recorded, in Unix milliseconds.
     since_ms: u64,
-    /// Of a lock: [`Current::version`] at that time.
+    /// For a lock, the [`Current::version`] of the key when it was locked.
     version: u64,
 }
 
-/// What the key of a [`Step::Lock`] or a [`Step::Delete`] holds. Other steps do not need it.
+/// The current state of the key. Only [`Step::Lock`] and [`Step::Delete`] use it.
 #[derive(Clone, Debug, Default)]
 pub struct Current {
     /// The record; `None` if the key is missing.
     pub record: Option<Bytes>,
-    /// Its version, or 0 if versions may change without a write. During an upgrade, a server of an
-    /// earlier release ignores the lock, and a write that it has accepted must not be deleted.
+    /// The record's version, or 0 if versions can change without a write. During an upgrade, a
+    /// shard on an earlier release ignores the lock, and a write that it accepted must be kept.
     pub version: u64,
 }
 
@@ -61,22 +61,21 @@ pub struct Current {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Intents(Vec<Intent>);
 
-/// What a shard does for a step, in the same commit as the changed [`Intents`].
+/// The action that a shard must take for a step, in the same commit as the updated [`Intents`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Nothing yet: the step is refused until another rename has finished.
+    /// Refuse the step until another rename has finished.
     Wait,
-    /// Leave the key as it is, and give this answer.
+    /// Leave the key unchanged and send this reply.
     Answer(Answer),
-    /// Write this record under the key, and answer [`Answer::Yes`].
+    /// Write this record under the key, and reply [`Answer::Yes`].
     Write(Bytes),
-    /// Delete the key, and answer [`Answer::Yes`].
+    /// Delete the key, and reply [`Answer::Yes`].
     Delete,
 }
 
 impl Intents {
-    /// Applies a step. [`Step::Try`] involves no intent, and is answered as if the target were on
-    /// another shard.
+    /// Applies a step. [`Step::Try`] needs no intent, and always gets [`Answer::No`].
     pub fn apply(&mut self, request: &Request, current: Current, now_ms: u64) -> Effect {
         let Request { rename, step } = request;
         let Current { record, version } = current;
@@ -86,7 +85,7 @@ impl Intents {
         let answer = |is_done| Effect::Answer(if is_done { Answer::Yes } else { Answer::No });
         match step {
             Step::Try => answer(false),
-            // Locks are not refused here, or renames in opposite directions could deadlock.
+            // The limit does not apply to locks, or renames in opposite directions could deadlock.
             Step::Open if is_full => Effect::Wait,
             Step::Lock if is_locked => Effect::Wait,
             Step::Open => {
@@ -128,26 +127,26 @@ impl Intents {
         self.position(rename, state).map(|position| self.0.remove(position))
     }
 
-    /// Whether no rename is unfinished.
+    /// Whether the key has no unfinished renames.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The databases in which the key is locked. Every command on it has to wait, reads too.
+    /// The databases in which the key is locked. All commands on it must wait, including reads.
     pub fn locked_databases(&self) -> impl Iterator<Item = u8> {
         let locks = self.0.iter().filter(|intent| intent.state == State::Locked);
         let locks = locks.filter(|_| !planted::is(Bug::RenameWithoutLock));
         locks.map(|intent| intent.rename.database)
     }
 
-    /// The renames that routers should finish; see [`ABANDONED_AFTER_MS`].
+    /// The renames that have reached [`ABANDONED_AFTER_MS`], which routers should recover.
     pub fn abandoned(&self, now_ms: u64) -> impl Iterator<Item = &Rename> {
         // The clock of a new leader or owner may be behind.
         let is_old = move |intent: &&Intent| intent.since_ms.abs_diff(now_ms) >= ABANDONED_AFTER_MS;
         self.0.iter().filter(is_old).map(|intent| &intent.rename)
     }
 
-    /// The stored form: a RESP array with seven strings for each intent.
+    /// Encodes the intents for storage, as a RESP array with seven strings per intent.
     pub fn encode(&self) -> Bytes {
         let words = self.0.iter().flat_map(|Intent { rename, state, since_ms, version }| {
             let [id, database, since_ms, version] =
@@ -159,7 +158,7 @@ impl Intents {
         Command::new(&words.collect::<Vec<_>>()).into_raw()
     }
 
-    /// Reads the stored form of at least one intent; `None` if it is damaged.
+    /// Decodes a non-empty list of intents. Returns `None` if it is corrupt.
     pub fn decode(stored: &[u8]) -> Option<Self> {
         let command = Command::parse(stored)?;
         let words: Vec<&[u8]> = command.args().collect();

@@ -1,8 +1,8 @@
-//! Pure. RENAME between two shards: a two-phase commit whose state is kept by the shards, so that
-//! any router can finish what another one began. `docs/protocol.md` gives the rules.
+//! Pure. RENAME across shards, as a two-phase commit. The shards store its state, so any router can
+//! finish a rename that another router started. See `docs/protocol.md` for the rules.
 //!
 //! A router drives an [`Attempt`], which yields one [`Request`] at a time. The shard that owns the
-//! request's key applies it to the key's [`Intents`], which it stores beside the key.
+//! request's key applies it to the key's [`Intents`], which are stored alongside the key.
 
 mod attempt;
 mod intents;

@@ -1,4 +1,4 @@
-//! Pure. What routers ask of shards during a rename, and its form in RESP.
+//! Pure. The requests and replies of the rename protocol, and their RESP encoding.
 
 use bytes::Bytes;
 use resp::redis::Reply;
@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 /// One attempt to rename a key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Rename {
-    /// Random, and never used for another attempt.
+    /// A random id, unique to this attempt.
     pub id: u64,
     /// The database of both keys.
     pub database: u8,
@@ -25,27 +25,27 @@ pub enum Step {
     Try,
     /// At the target: record that this attempt may commit.
     Open,
-    /// At the source: hold back all commands on the key, and return its record.
+    /// At the source: block all commands on the key, and return its record.
     Lock,
     /// At the target: write this record, unless the attempt was aborted. This is the commit point.
     Commit(Bytes),
-    /// At the target: abort the attempt unless it has committed, and say whether it has.
+    /// At the target: abort the attempt unless it has committed, and report whether it has.
     Resolve,
     /// At the source: delete the key and unlock it.
     Delete,
     /// At the source: unlock the key and keep it.
     Unlock,
-    /// At the target: drop the record of the commit, which nobody needs any more.
+    /// At the target: drop the commit record, which is no longer needed.
     Forget,
 }
 
 impl Step {
-    /// Whether it goes to the shard of the source, rather than that of the target.
+    /// Whether the step is sent to the source key's shard rather than the target key's.
     pub const fn is_for_source(&self) -> bool {
         matches!(self, Self::Try | Self::Lock | Self::Delete | Self::Unlock)
     }
 
-    /// Whether it adds data, so that a full disk refuses it. The other steps only clean up.
+    /// Whether the step adds data, and so is refused on a full disk. The others only clean up.
     pub const fn grows(&self) -> bool {
         matches!(self, Self::Try | Self::Open | Self::Lock | Self::Commit(_))
     }
@@ -67,9 +67,9 @@ impl Step {
 /// `RINGKV.RENAME <key> <other key> <id> <step> [<record>]`, sent to the shard of the first key.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Request {
-    /// The attempt.
+    /// The attempt that the step belongs to.
     pub rename: Rename,
-    /// What to do.
+    /// The step to perform.
     pub step: Step,
 }
 
@@ -80,7 +80,7 @@ impl Request {
         if self.step.is_for_source() { [source, target] } else { [target, source] }
     }
 
-    /// The command. It does not name the database.
+    /// Encodes the request as a command, which does not include the database.
     pub fn command(&self) -> Command {
         let ([key, other], id) = (self.keys(), self.rename.id.to_string());
         let mut words =
@@ -91,7 +91,7 @@ impl Request {
         Command::new(&words)
     }
 
-    /// Reads a command for this database; `None` if it is malformed.
+    /// Parses a command received for `database`. Returns `None` if it is malformed.
     pub fn parse(command: &Command, database: u8) -> Option<Self> {
         let plain = [
             Step::Try,
@@ -114,21 +114,21 @@ impl Request {
     }
 }
 
-/// A shard's answer to a [`Request`].
+/// A shard's reply to a [`Request`].
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Answer {
-    /// The step was carried out; for [`Step::Resolve`], the attempt has committed.
+    /// The step was applied. For [`Step::Resolve`], the attempt has committed.
     Yes,
-    /// It was not: the target is on another shard, the attempt is aborted, or it has no lock.
+    /// Not applied: the target is on another shard, or the attempt is aborted or holds no lock.
     No,
     /// The source does not exist.
     Missing,
-    /// The source is locked now, and has this record. Only shards look into it.
+    /// The source is now locked and holds this record, which is opaque to routers.
     Locked(Bytes),
 }
 
 impl Answer {
-    /// The reply.
+    /// Converts this to a RESP reply.
     pub fn into_reply(self) -> Reply {
         match self {
             Self::Yes => Reply::Integer(1),
@@ -138,7 +138,7 @@ impl Answer {
         }
     }
 
-    /// Reads a reply; `None` if it is not an answer.
+    /// Parses a RESP reply. Returns `None` if it is not part of this protocol.
     pub fn parse(reply: &Value) -> Option<Self> {
         match reply.as_integer() {
             Some(1) => Some(Self::Yes),
@@ -149,7 +149,7 @@ impl Answer {
     }
 }
 
-/// A decimal number.
+/// Parses a decimal number.
 pub(crate) fn number<T: std::str::FromStr>(word: &[u8]) -> Option<T> {
     std::str::from_utf8(word).ok()?.parse().ok()
 }

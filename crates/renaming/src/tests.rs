@@ -1,4 +1,4 @@
-//! The forms of messages and records, and the limits. `testing/model` explores the protocol.
+//! Tests of the encodings and limits. `testing/model` checks the protocol itself.
 
 use bytes::{Bytes, BytesMut};
 use resp::{Command, Protocol, Value};
@@ -15,7 +15,7 @@ fn holding(version: u64) -> Current {
 }
 
 #[test]
-fn requests_and_answers_are_read_as_they_were_written() {
+fn requests_and_replies_round_trip() {
     use Step::*;
     for step in [Try, Open, Lock, Commit("record".into()), Resolve, Delete, Unlock, Forget] {
         let request = request(u64::MAX, step);
@@ -34,7 +34,7 @@ fn requests_and_answers_are_read_as_they_were_written() {
 }
 
 #[test]
-fn the_stored_form_stays_readable() {
+fn the_storage_format_is_stable() {
     let stored = b"*7\r\n$6\r\nlocked\r\n$1\r\n7\r\n$1\r\n3\r\n$2\r\n50\r\n\
         $1\r\n9\r\n$4\r\nold\xff\r\n$0\r\n\r\n";
     let mut intents = Intents::default();
@@ -42,7 +42,7 @@ fn the_stored_form_stays_readable() {
     assert_eq!(intents.encode(), &stored[..]);
     assert_eq!(Intents::decode(stored), Some(intents));
     for length in 0..stored.len() {
-        assert_eq!(Intents::decode(&stored[..length]), None, "cut after {length} bytes");
+        assert_eq!(Intents::decode(&stored[..length]), None, "truncated to {length} bytes");
     }
 }
 
@@ -75,7 +75,7 @@ fn an_intent_is_abandoned_by_its_age_even_if_the_clock_went_back() {
 }
 
 #[test]
-fn a_source_that_was_written_in_spite_of_its_lock_is_kept() {
+fn a_source_written_despite_its_lock_is_not_deleted() {
     let kept = Effect::Answer(Answer::Yes);
     for (locked, found, effect) in [(5, 5, Effect::Delete), (5, 6, kept), (0, 6, Effect::Delete)] {
         let mut intents = Intents::default();

@@ -1,70 +1,70 @@
-//! Pure. What can happen in a world. Numbers are places in its lists.
+//! Pure. The transitions of the model. Integers are indexes into the lists of the world state.
 
 use handoff::HandoffId;
 use ring::{Point, RangeSet};
 
 use crate::scenario::Operation;
 
-/// One thing that happens.
+/// One transition of the model.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Action {
     /// A client's command is executed.
     Execute { client: usize, node: usize, point: Point, operation: Operation },
-    /// A node's store is synced.
+    /// A shard syncs its store.
     Sync(usize),
-    /// A process ends, and what was not synced goes if the power does.
+    /// A shard's process crashes. A power loss also discards unsynced writes.
     Crash { node: usize, loses_power: bool },
-    /// A process starts.
+    /// A shard's process restarts.
     Restart(usize),
-    /// A node that is not admitted reads the ring document again.
+    /// A shard that is not admitted rereads the ring document.
     ReadRing(usize),
-    /// A request arrives: the n-th that was ever sent.
+    /// The n-th request ever sent is delivered.
     Deliver(usize),
-    /// A target takes the next frame of the n-th connection.
+    /// A target receives the next frame on the n-th connection.
     Take(usize),
-    /// A source hears the next answer on the n-th connection.
+    /// A source receives the next reply on the n-th connection.
     Hear(usize),
-    /// A source does something for one of its handoffs.
+    /// A source takes a step in one of its handoffs.
     Source(usize, HandoffId, SourceAction),
-    /// A node is asked to give a handoff up.
+    /// A shard is asked to cancel a handoff.
     Cancel(usize, HandoffId),
-    /// A node deletes what is to be deleted.
+    /// A shard runs its next pending trim.
     Trim(usize),
-    /// A handoff is planned by nobody sensible.
+    /// An arbitrary handoff is started, without the planner.
     Start { source: usize, target: usize, ranges: RangeSet },
-    /// A coordinator looks at the nodes, plans and asks.
+    /// A coordinator polls the shards, plans and sends requests.
     Round(usize),
     /// A coordinator commits the document that it has proposed.
     Commit(usize),
-    /// A new coordinator takes a term.
+    /// A new coordinator takes over with a new term.
     TakeOver,
-    /// People wish for the next thing.
+    /// The user moves on to the next desired membership.
     Wish,
-    /// A volume is lost; its server goes on with an empty one.
+    /// A volume is lost and replaced with an empty one.
     LoseVolume(usize),
-    /// People declare lost what was on it, while no process runs on it.
+    /// The user accepts the loss of a volume on which no process is running.
     AcceptLoss(usize),
     /// A process starts on a volume that was lost.
     Return(usize),
-    /// A server that has retired is removed, with its volume.
+    /// A retired shard is removed, along with its volume.
     Remove(usize),
 }
 
-/// What a source does for a handoff.
+/// A step that a source takes in a handoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SourceAction {
-    /// It connects again.
+    /// Reconnects to the target.
     Connect,
-    /// It reads the next piece of its scan, and sends it where it does not read ahead.
+    /// Reads the next chunk of the scan, and sends it unless the scenario reads ahead.
     Read,
-    /// It sends the piece that it has read.
+    /// Sends the chunk that was read ahead.
     Send,
-    /// It sends captured writes.
+    /// Sends captured writes.
     Drain,
-    /// It freezes.
+    /// Records FROZEN.
     Freeze,
-    /// The freeze is in force, and END is sent.
+    /// Puts the freeze into effect and sends END.
     Hold,
-    /// The pause gets too long.
+    /// Times out waiting for the target's decision.
     PauseLimit,
 }

@@ -1,5 +1,5 @@
-//! Pure. Clients: each does one thing after the other and waits for its answer, which comes when
-//! what it depends on is on disk.
+//! Pure. The model's clients. Each runs one operation at a time, and gets its reply once the data
+//! that the operation depends on is on disk.
 
 use std::hash::{Hash, Hasher};
 
@@ -9,28 +9,27 @@ use ring::Point;
 
 use crate::scenario::{Operation, Scenario};
 
-/// A client.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Client {
-    /// How many more things it may do.
+    /// The number of operations that the client may still start.
     pub(crate) left: u8,
-    /// Its name; it gets another one after an operation without an answer.
+    /// The client's id in histories. It changes after an operation that gets no reply.
     pub(crate) thread: u8,
-    /// What was executed and is not answered.
+    /// The operation in flight.
     pub(crate) doing: Option<Doing>,
 }
 
-/// An operation between its execution and its answer.
+/// An operation that has been executed but not yet acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Doing {
-    /// Where it was executed.
+    /// The shard that executed the operation.
     pub(crate) node: usize,
-    /// Of which key.
+    /// The point of the key.
     pub(crate) point: Point,
     pub(crate) operation: Operation,
-    /// What was written or found.
+    /// The record that was written or read.
     pub(crate) found: Option<Stored>,
-    /// Up to which version the node's disk must be before the answer.
+    /// The version that must be durable on the shard before it replies.
     pub(crate) depends: Version,
 }
 
@@ -40,19 +39,19 @@ impl Client {
         (0..scenario.n_clients).map(client).collect()
     }
 
-    /// The operation that is answered now, if one is.
+    /// Takes the operation in flight if the given shard can now acknowledge it.
     pub(crate) fn answered(&mut self, node: usize, durable: Version) -> Option<Doing> {
         self.doing.take_if(|doing| doing.node == node && doing.depends <= durable)
     }
 
-    /// Its node went down; whether its operation took effect it will never know.
+    /// Takes the operation in flight if it ran on the given crashed shard. Its outcome is unknown.
     pub(crate) fn lost(&mut self, node: usize, n_clients: u8) -> Option<Doing> {
         let lost = self.doing.take_if(|doing| doing.node == node)?;
         self.thread += n_clients;
         Some(lost)
     }
 
-    /// All alike but for what they do, where nobody asks for their names.
+    /// Hashes the clients. Unless histories need their ids, they are treated as interchangeable.
     pub(crate) fn hash_all(clients: &[Self], are_named: bool, to: &mut impl Hasher) {
         if are_named {
             return clients.hash(to);

@@ -1,6 +1,6 @@
-//! Pure. Coordinators: they look at the nodes, plan with the planner of `rebalance`, ask, and
-//! commit ring documents once every living member has recorded them. A coordinator that was
-//! replaced goes on until it notices.
+//! Pure. The model's coordinators. They poll the shards, plan with `rebalance`, send requests, and
+//! commit a ring document once every live member has recorded it. A replaced coordinator keeps
+//! running until it notices.
 
 use handoff::{HandoffId, Server};
 use rebalance::{ClusterState, Observed, Plan, PlanInput, Wish, next_document, plan, propose};
@@ -11,16 +11,16 @@ use crate::network::Request;
 use crate::scenario::{Scenario, server};
 use crate::world::{Coordinator, Printed, World};
 
-/// The most coordinators that are at work at a time.
+/// The maximum number of coordinators running at once.
 const MAX_COORDINATORS: usize = 2;
 
 impl World {
-    /// Whether people have declared lost what was on this volume.
+    /// Whether the user has accepted the loss of this volume.
     pub(crate) fn is_accepted(&self, server: &Server) -> bool {
         self.accepted.contains(server) || server.is_dead_in(&self.document)
     }
 
-    /// Whether every living member has recorded what the coordinator proposes.
+    /// Whether every live member has recorded the coordinator's proposal.
     pub(crate) fn is_recorded(&self, coordinator: usize) -> bool {
         let Some((next, recorders)) = &self.coordinators[coordinator].proposal else {
             return false;
@@ -32,7 +32,7 @@ impl World {
         })
     }
 
-    /// What each server answers that is asked now.
+    /// Polls the state of every shard.
     fn observe(&self, scenario: &Scenario) -> Observed {
         let mut observed = Observed::default();
         for node in self.nodes.iter().take(scenario.n_nodes) {
@@ -46,19 +46,19 @@ impl World {
         observed
     }
 
-    /// What people wish for now.
+    /// The current desired state.
     fn wished(&self, scenario: &Scenario) -> Wish {
         let members = scenario.wishes[self.wish].iter().map(|node| server(*node, 0).name);
         Wish { members: members.collect(), accepted: self.accepted.clone(), ..Wish::default() }
     }
 
-    /// One round of a coordinator: look, plan, and propose a document or ask what is planned.
+    /// Runs one coordinator round: polls, plans, and either proposes a document or sends requests.
     pub(crate) fn round(&mut self, scenario: &Scenario, coordinator: usize) {
         let document = self.coordinators[coordinator].document.clone();
         let (observed, wish) = (self.observe(scenario), self.wished(scenario));
         let (made, n_ids) = self.plan(scenario, &document);
         if made.state == ClusterState::Superseded {
-            // By another coordinator, or by one that never came to be.
+            // The higher term belongs to another coordinator, or was never committed.
             if self.document.term == document.term {
                 self.swap(coordinator, RingDocument { term: made.seen_term + 1, ..document });
             } else {
@@ -83,7 +83,7 @@ impl World {
         self.coordinators[coordinator].proposal = proposal;
     }
 
-    /// What is to be done by this document, and how many handoffs have been named then.
+    /// Returns the plan for `document`, and the number of handoff ids allocated after planning.
     pub(crate) fn plan(&self, scenario: &Scenario, document: &RingDocument) -> (Plan, u8) {
         let input = PlanInput {
             document,
@@ -108,7 +108,7 @@ impl World {
         }
     }
 
-    /// Compare-and-swap; whoever is outrun gives up.
+    /// Commits `next` by compare-and-swap. A coordinator that loses the race stops.
     fn swap(&mut self, coordinator: usize, next: RingDocument) {
         if *self.document != self.coordinators[coordinator].document {
             self.coordinators.remove(coordinator);
@@ -119,7 +119,7 @@ impl World {
         self.document = Printed::new(next);
     }
 
-    /// A new coordinator: its term is above the document's and those of the nodes that answer.
+    /// Starts a coordinator with a term above that of the document and of every reachable shard.
     pub(crate) fn take_over(&mut self, scenario: &Scenario) {
         let nodes = self.nodes.iter().take(scenario.n_nodes).filter(|node| node.up);
         let seen = nodes.map(|node| node.decisions.term()).max().unwrap_or(0);
@@ -132,7 +132,7 @@ impl World {
         self.document = Printed::new(document);
     }
 
-    /// Nobody has to be told where the others are.
+    /// Sends the request for `action`. The model has no addresses, so peer updates are skipped.
     fn request(&mut self, term: u64, action: &rebalance::Action) {
         let mut request = Request::new(term, action.request());
         if matches!(request.change, Change::Peers(_)) {

@@ -1,4 +1,4 @@
-//! Pure. What can happen next in a world.
+//! Pure. Enumerates the actions that are enabled in a state.
 
 use handoff::{HandoffId, SourceState};
 
@@ -8,7 +8,7 @@ use crate::scenario::{Operation, Scenario};
 use crate::world::World;
 
 impl World {
-    /// Everything that can happen now.
+    /// Returns all enabled actions.
     pub(crate) fn actions(&self, scenario: &Scenario) -> Vec<Action> {
         let mut actions = Vec::new();
         if self.violation.is_some() {
@@ -26,7 +26,7 @@ impl World {
         }
         let is_up = |name| self.by_name(name).is_some_and(|node| self.nodes[node].up);
         for (index, link) in self.links.0.iter().enumerate() {
-            // Between the record of a freeze and its being in force the source does nothing else.
+            // A source does nothing else between recording a freeze and putting it into effect.
             if !link.answers.is_empty() && !self.nodes[link.source].is_freezing(link.id) {
                 actions.push(Action::Hear(index));
             }
@@ -49,7 +49,7 @@ impl World {
         let (left, server) = (&self.left, node.decisions.server());
         if index >= scenario.n_nodes {
             if !node.up {
-                // People who declare a volume lost see to it that no process runs on it meanwhile.
+                // No process may run on a volume while the user is declaring it lost.
                 let may_return = left.returns > 0 && !self.accepted.contains(server);
                 to.extend(may_return.then_some(Action::Return(index)));
                 to.extend((!self.is_accepted(server)).then_some(Action::AcceptLoss(index)));
@@ -104,7 +104,7 @@ impl World {
         }
     }
 
-    /// What the source of an unfinished handoff can do.
+    /// The steps available to the source of an unfinished handoff.
     fn steps_of_source(&self, node: &Node, id: HandoffId, state: SourceState) -> Vec<Do> {
         let link = self.links.0.iter().find(|link| link.is_of_source(node.index, id));
         let mut steps = Vec::new();
@@ -132,7 +132,7 @@ impl World {
         steps
     }
 
-    /// Handoffs that are planned by nobody sensible.
+    /// Adds the handoffs that can start in a scenario without the planner.
     fn starts(&self, scenario: &Scenario, to: &mut Vec<Action>) {
         let Some(more) = self.left.handoffs.checked_sub(1) else { return };
         if !scenario.script.is_empty() {
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// Whether a server may be removed: it has retired, and nobody wants it or lists it.
+    /// Whether a shard may be removed: it has retired, and is neither desired nor in the ring.
     fn may_remove(&self, scenario: &Scenario, index: usize) -> bool {
         let node = &self.nodes[index];
         let is_wanted = scenario.wishes[self.wish].contains(&index);

@@ -1,4 +1,4 @@
-//! Shell. The exhaustive search: `stateright` visits every world that can be reached.
+//! Shell. The exhaustive search, in which `stateright` visits every reachable state.
 
 use std::collections::HashSet;
 use std::fmt::Debug;
@@ -15,38 +15,38 @@ use crate::scenario::Scenario;
 use crate::shell::Outcome;
 use crate::world::World;
 
-/// More steps than any world needs to come to rest.
+/// More steps than any state needs to converge.
 const MAX_STEPS: usize = 2_000;
 
-/// A scenario as `stateright` sees it.
+/// Adapts a scenario to `stateright`'s [`Model`].
 pub(crate) struct Exploration {
     scenario: Scenario,
-    /// Fingerprints of worlds that end well without faults.
+    /// Fingerprints of states that are known to converge once faults stop.
     ends_well: Mutex<HashSet<u64>>,
 }
 
-/// What a search has found.
+/// The result of a search.
 pub(crate) struct Findings {
-    /// Worlds that steps led to, known ones included.
+    /// The number of states generated, including duplicates.
     pub(crate) n_states: usize,
-    /// Different worlds.
+    /// The number of distinct states.
     pub(crate) n_unique: usize,
-    /// The longest shortest way to one of them.
+    /// The maximum depth of the breadth-first search.
     pub(crate) depth: usize,
     pub(crate) took: Duration,
-    /// Whether nothing is left to visit, and everything holds.
+    /// Whether every state was visited without a violation.
     pub(crate) is_exhausted: bool,
-    /// What does not hold, and the steps that lead there.
+    /// The violation found, and the actions that lead to it.
     pub(crate) counterexample: Option<(Violation, Vec<String>)>,
 }
 
-/// A model that can say what is wrong with a world.
+/// A model that can report which invariant a state violates.
 pub(crate) trait Judged: Model {
-    /// Whether every predicate holds.
+    /// Checks every invariant.
     fn judge(&self, world: &Self::State) -> Outcome;
 }
 
-/// Visits every world, or until something does not hold, or for so long.
+/// Visits every reachable state, stopping early at a violation or after `limit`.
 pub(crate) fn search<M>(model: M, limit: Option<Duration>) -> Findings
 where
     M: Judged + Send + Sync + 'static,
@@ -54,7 +54,7 @@ where
     M::Action: Clone + PartialEq + Debug,
 {
     let began = Instant::now();
-    // One thread alone would not stop at the limit.
+    // With a single thread, `stateright` would not honour the timeout.
     let n_threads = available_parallelism().map_or(2, |number| number.get().max(2));
     let mut search = model.checker().threads(n_threads);
     if let Some(limit) = limit {
@@ -77,7 +77,6 @@ where
 }
 
 impl Judged for Exploration {
-    /// EventuallyDone is one of them.
     fn judge(&self, world: &World) -> Outcome {
         match &world.violation {
             Some(violation) => Err(violation.clone()),
@@ -92,7 +91,7 @@ impl Exploration {
         Self { scenario, ends_well: Mutex::default() }
     }
 
-    /// EventuallyDone: without faults this world ends well.
+    /// Checks EventuallyDone: the state converges once faults stop.
     fn check_end(&self, world: &World) -> Outcome {
         let mut passed = Vec::new();
         let mut next = Some(world.without_faults(&self.scenario));
@@ -103,7 +102,7 @@ impl Exploration {
             }
             passed.push(print);
             if passed.len() > MAX_STEPS {
-                let detail = format!("it does not come to rest in {MAX_STEPS} steps");
+                let detail = format!("no convergence within {MAX_STEPS} steps");
                 return Err(Violation { invariant: "EventuallyDone", detail });
             }
             next = now.settled_further(&self.scenario)?;
@@ -136,7 +135,7 @@ impl Model for Exploration {
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        vec![Property::always("every predicate holds", |model: &Self, world| {
+        vec![Property::always("every invariant holds", |model: &Self, world| {
             model.judge(world).is_ok()
         })]
     }

@@ -1,5 +1,5 @@
-//! Pure. A second judge of what clients were told, which knows nothing of versions: the histories
-//! of the keys, each of which must be linearizable.
+//! Pure. Checks that each key's client history is linearizable, independently of the invariants
+//! that compare versions.
 
 use std::collections::BTreeMap;
 
@@ -14,11 +14,11 @@ use crate::shell::Outcome;
 
 type Tester = LinearizabilityTester<u8, Register<Option<u64>>>;
 
-/// The history of each key. Values are told apart by their versions; a removal writes nothing.
+/// The history of each key. A value is identified by its version, and a deletion writes `None`.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub(crate) struct Histories {
     by_key: BTreeMap<Point, Tester>,
-    /// Whether one of them has no order.
+    /// Whether some history is not linearizable.
     broken: bool,
 }
 
@@ -54,7 +54,7 @@ impl Histories {
 
     pub(crate) fn check(&self) -> Outcome {
         if self.broken {
-            let detail = format!("no order explains {:?}", self.by_key);
+            let detail = format!("no linearization exists for {:?}", self.by_key);
             return Err(Violation { invariant: "Linearizable", detail });
         }
         Ok(())

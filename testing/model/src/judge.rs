@@ -1,4 +1,4 @@
-//! Pure. Every predicate, over one step of the world.
+//! Pure. Checks all safety invariants across one transition.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ use crate::scenario::Scenario;
 use crate::shell::Outcome;
 use crate::world::World;
 
-/// What must hold after every step, and over each step of one node.
+/// Checks the invariants on the new state, and on the change to each shard.
 pub(crate) fn check_step(scenario: &Scenario, before: &World, after: &World) -> Outcome {
     let visible: Vec<_> = after.nodes.iter().map(|node| visible(after, node)).collect();
     let nodes = after.nodes.iter().zip(&visible);
@@ -44,12 +44,12 @@ pub(crate) fn check_step(scenario: &Scenario, before: &World, after: &World) -> 
     after.histories.as_ref().map_or(Ok(()), |histories| histories.check())
 }
 
-/// A node with some of its records, of which nobody asks what it serves.
+/// A snapshot with the given records, for invariants that ignore the served ranges.
 fn snapshot<'a>(node: &'a Node, records: &'a Records) -> Snapshot<'a> {
     Snapshot { decisions: &node.decisions, serving: RangeSet::default(), records }
 }
 
-/// What a command would find; a removal that nobody was told of yet counts as a tombstone.
+/// The records visible to commands. An unacknowledged deletion counts as a tombstone.
 fn visible<'a>(world: &World, node: &'a Node) -> Cow<'a, Records> {
     let mut visible = Cow::Borrowed(&node.store.records);
     let under_way = world.clients.iter().filter_map(|client| client.doing.as_ref());

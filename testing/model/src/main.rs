@@ -1,6 +1,6 @@
-//! Shell. The ownership protocol in small: a few nodes, ranges, clients and coordinators with the
-//! true rules of `handoff` and the true planner of `rebalance`, between which everything may go
-//! wrong. A world is pure; the search visits every one that can be reached.
+//! Shell. A model checker for the ownership protocol. A few shards, clients and coordinators run
+//! the real rules of `handoff` and the real planner of `rebalance`, under crashes and network
+//! faults. The model itself is pure, and the search visits every reachable state.
 
 mod action;
 mod clients;
@@ -32,24 +32,24 @@ use clap::Parser;
 
 use exhaustive::{Exploration, Findings, search};
 
-/// Steps of a counterexample that are printed at most.
+/// The maximum number of counterexample steps to print.
 const MAX_PRINTED: usize = 200;
 
-/// Searches small worlds of the ownership protocol until nothing is left to visit.
+/// Exhaustively checks small scenarios of the ownership and rename protocols.
 #[derive(Parser)]
 struct Arguments {
-    /// Search the scenarios of a campaign, too.
+    /// Also check the large scenarios.
     #[arg(long)]
     large: bool,
-    /// Give up on a scenario after so many seconds.
+    /// Give up on a scenario after this many seconds.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Search only these scenarios.
+    /// Check only these scenarios.
     scenarios: Vec<String>,
 }
 
-/// Says of each scenario how it went, in the words of cargo's tests. Ends with 0 where each is
-/// exhausted and everything holds.
+/// Reports each scenario in the format of `cargo test`. Exits with 0 if every scenario was searched
+/// exhaustively without a violation.
 fn main() -> ExitCode {
     ::shell::panic::abort_on_panic();
     let Arguments { large, seconds, scenarios: names } = Arguments::parse();
@@ -72,7 +72,7 @@ fn main() -> ExitCode {
     if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Prints the findings of a scenario, and returns whether it passed.
+/// Prints the result of a search, and returns whether it passed.
 fn report(name: &str, found: &Findings) -> bool {
     println!(
         "test {name} ... {}\n  {} states, {} unique, depth {}, {:.1} s",

@@ -1,26 +1,26 @@
-//! Pure. What is on its way. Requests of coordinators may be lost, doubled, overtaken and come
-//! arbitrarily late: whatever was sent can be delivered at any time, any number of times. The
-//! connection of a handoff keeps its order, and may break after any frame in either direction; what
-//! a source had sent on an older one can still come after a newer one was opened.
+//! Pure. The model's network. Coordinator requests can be lost, duplicated, reordered and delayed:
+//! any request ever sent can be delivered at any time, any number of times. A handoff connection
+//! preserves order, but can break after any frame in either direction, and frames from an old
+//! connection can still arrive after a new one has opened.
 
 use handoff::invariants::Stored;
 use handoff::{Cursor, HandoffId, Head, Server, SourceState, Terms, Version};
 use ring::Point;
 use shard_api::Change;
 
-/// Frames on a connection at most, but for what ends a stream.
+/// The maximum number of frames in flight before the source stops sending chunks.
 const WINDOW: usize = 2;
 
-/// A request that was sent. It goes to an address, so to whatever volume is there by then; its head
-/// names the one that it is for.
+/// A coordinator request. It reaches whichever volume has the shard's name at delivery time, while
+/// its header identifies the intended volume.
 #[derive(Clone, Debug, Hash)]
 pub(crate) struct Request {
-    /// The volume that it is for; its name is the address.
+    /// The intended volume. Its name serves as the address.
     pub(crate) to: Server,
     /// The term of the coordinator that sent it.
     pub(crate) term: u64,
     pub(crate) change: Change,
-    /// What the coordinator asks of another node once this is accepted: GIVE comes after RECEIVE.
+    /// The request to send once this one is accepted: GIVE follows RECEIVE.
     pub(crate) and_then: Option<Box<Request>>,
 }
 
@@ -34,16 +34,16 @@ impl Request {
     }
 }
 
-/// What a source says.
+/// A message from a source to its target.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Frame {
-    /// The first on each connection: how the source stands.
+    /// The first frame on each connection, with the source's state.
     Hello(SourceState),
-    /// Records, and what has been sent all of with them.
+    /// Records, and the cursor that the stream has reached with them.
     Piece(Vec<(Point, Stored)>, Option<Cursor>),
     /// The stream is complete up to this cursor.
     End(Cursor, Version),
-    /// Decide at once.
+    /// Requests an immediate decision.
     DecideNow,
     /// GIVEN is recorded.
     Given,
@@ -51,68 +51,66 @@ pub(crate) enum Frame {
     Dropped,
 }
 
-/// What a target answers.
+/// A reply from a target to its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Answer {
-    /// It owns the ranges by this handoff.
+    /// The target has taken ownership through this handoff.
     Yes,
-    /// It never will.
+    /// The target has refused the handoff permanently.
     No,
-    /// It has this much on disk.
+    /// The target has the stream on disk up to this cursor.
     NotYet(Cursor),
-    /// It has recorded what it was told.
+    /// The target has recorded the source's final state.
     Settled,
 }
 
-/// How the target's end of a connection is.
+/// The state of the target's end of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum TargetEnd {
-    /// The greeting is on its way.
+    /// The greeting is in flight.
     Pending,
-    /// The target takes frames from it.
+    /// The target reads frames from this connection.
     Current,
-    /// Nothing is taken from it any more.
+    /// The target no longer reads from this connection.
     Closed,
 }
 
-/// One connection of a source to its target.
+/// A connection from a source to its target.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Link {
-    /// Of which handoff.
     pub(crate) id: HandoffId,
-    /// The source, an index into the nodes.
+    /// The index of the source shard.
     pub(crate) source: usize,
-    /// The target, as the source knows it.
+    /// The identity that the source expects the target to have.
     pub(crate) target: Server,
-    /// The terms as the greeting names them to the target.
+    /// The handoff's parameters, as sent in the greeting.
     pub(crate) terms: Terms,
-    /// Sent and not taken.
+    /// Frames in flight to the target.
     pub(crate) frames: Vec<Frame>,
-    /// Answered and not heard.
+    /// Replies in flight to the source.
     pub(crate) answers: Vec<Answer>,
-    /// Whether the source still listens.
+    /// Whether the source's end is open.
     pub(crate) at_source: bool,
-    /// The other end.
     pub(crate) at_target: TargetEnd,
 }
 
 impl Link {
-    /// Whether the source of the handoff listens on it.
+    /// Whether this is the source's current connection for the handoff.
     pub(crate) fn is_of_source(&self, source: usize, id: HandoffId) -> bool {
         self.at_source && self.source == source && self.id == id
     }
 
-    /// Whether the source would find out that nothing more comes.
+    /// Whether the source would see the connection as closed.
     pub(crate) fn is_dead(&self) -> bool {
         self.at_target == TargetEnd::Closed && self.answers.is_empty()
     }
 
-    /// Whether the target has room for a piece of the stream.
+    /// Whether the window has room for another chunk.
     pub(crate) fn has_room(&self) -> bool {
         self.at_target == TargetEnd::Current && self.frames.len() < WINDOW
     }
 
-    /// Whether the target has something to read.
+    /// Whether the target has a frame to read.
     pub(crate) fn is_unread(&self) -> bool {
         self.at_target != TargetEnd::Closed && !self.frames.is_empty()
     }
@@ -122,24 +120,23 @@ impl Link {
         self.answers.clear();
     }
 
-    /// The target reads no more of it.
     pub(crate) fn close_target(&mut self) {
         self.at_target = TargetEnd::Closed;
         self.frames.clear();
     }
 }
 
-/// All connections, the oldest first.
+/// All connections, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Links(pub(crate) Vec<Link>);
 
 impl Links {
-    /// The connection on which the source of the handoff listens.
+    /// The source's current connection for a handoff.
     pub(crate) fn of_source(&mut self, source: usize, id: HandoffId) -> Option<&mut Link> {
         self.0.iter_mut().find(|link| link.is_of_source(source, id))
     }
 
-    /// The connection from which the target takes frames.
+    /// The target's current connection for a handoff.
     pub(crate) fn of_target(&mut self, target: &Server, id: HandoffId) -> Option<&mut Link> {
         self.0.iter_mut().find(|link| {
             link.id == id && link.target == *target && link.at_target == TargetEnd::Current
@@ -151,14 +148,14 @@ impl Links {
         links.for_each(Link::close_source);
     }
 
-    /// Both ends at a node that stops.
+    /// Closes a stopping shard's end of all its connections.
     pub(crate) fn close_all(&mut self, node: usize, server: &Server) {
         self.0.iter_mut().filter(|link| link.source == node).for_each(Link::close_source);
         self.0.iter_mut().filter(|link| link.target == *server).for_each(Link::close_target);
     }
 
-    /// Forgets what nobody will read. Of closed connections with unread frames so many are kept
-    /// for each handoff; what was on others is lost.
+    /// Drops connections that will never be read. For each handoff, keeps the newest `n_stale`
+    /// closed connections that have unread frames; the frames on older ones are lost.
     pub(crate) fn forget_read(&mut self, n_stale: usize) {
         self.0.retain(|link| link.at_source || link.is_unread());
         let mut closed: Vec<HandoffId> = Vec::new();

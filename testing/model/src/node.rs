@@ -1,4 +1,4 @@
-//! Pure. One node in small, with one key on a point: its disk, and what is only in memory.
+//! Pure. A model shard: its durable and in-memory state, with one key per point.
 
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
@@ -10,44 +10,43 @@ use ring::{Point, RangeSet};
 
 use crate::sending::Sending;
 
-/// Records, and how far each target has come; both change in the same commits.
+/// The records and the cursors of incoming handoffs, which are committed together.
 #[derive(Clone, Debug, Default, PartialEq, Hash)]
 pub(crate) struct Store {
     pub(crate) records: Records,
-    /// What has been received completely.
+    /// The cursor that each incoming handoff has reached.
     pub(crate) notes: BTreeMap<HandoffId, Cursor>,
 }
 
-/// One node.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Node {
-    /// Its place in the world's list.
+    /// The shard's index in the world state.
     pub(crate) index: usize,
-    /// Durable with each change: the store is synced first, then they are written.
+    /// Persisted on every change, after the store has been synced.
     pub(crate) decisions: Decisions,
-    /// What a loss of power leaves.
+    /// The state that survives a power loss.
     pub(crate) disk: Store,
-    /// What commands see.
+    /// The state visible to commands.
     pub(crate) store: Store,
-    /// The version clock; its high-water mark is reserved on disk.
+    /// The version clock. Its high-water mark is reserved on disk.
     pub(crate) clock: Version,
-    /// Own writes up to this version are on disk.
+    /// The shard's own writes are on disk up to this version.
     pub(crate) durable: Version,
-    /// Whether its process runs.
+    /// Whether the process is running.
     pub(crate) up: bool,
-    /// Whether it has been admitted since it was started.
+    /// Whether the shard has been admitted since it started.
     pub(crate) admitted: bool,
-    /// The handoffs that it streams.
+    /// The outgoing handoff streams.
     pub(crate) sending: BTreeMap<HandoffId, Sending>,
 }
 
-/// A record's name: one key on each point.
+/// The key of the only record at `point`.
 pub(crate) fn name(point: Point) -> (Point, Vec<u8>) {
     (point, Vec::new())
 }
 
 impl Node {
-    /// A node with this record and no other, up and admitted.
+    /// Creates an empty shard that is running and admitted.
     pub(crate) fn new(index: usize, mut decisions: Decisions) -> Self {
         decisions.take_changed();
         Self {
@@ -63,7 +62,7 @@ impl Node {
         }
     }
 
-    /// On what it executes commands now: a freeze is in force a moment after it is recorded.
+    /// The ranges being served. A freeze takes effect a moment after it is recorded.
     pub(crate) fn serving(&self) -> RangeSet {
         if !self.up || !self.admitted {
             return RangeSet::default();
@@ -74,23 +73,22 @@ impl Node {
         })
     }
 
-    /// How the source of a handoff stands, if this is it.
+    /// The state of a handoff, if this shard is its source.
     pub(crate) fn source(&self, id: HandoffId) -> Option<SourceState> {
         self.decisions.handoffs().get(&id)?.source()
     }
 
-    /// Whether the freeze of a handoff's ranges is recorded and not yet in force.
+    /// Whether the handoff's freeze is recorded but not yet in effect.
     pub(crate) fn is_freezing(&self, id: HandoffId) -> bool {
         self.source(id) == Some(SourceState::Frozen)
             && self.sending.get(&id).is_some_and(|sending| !sending.held)
     }
 
-    /// Whether something would be lost with the power.
+    /// Whether a power loss would lose any data.
     pub(crate) fn is_dirty(&self) -> bool {
         self.disk != self.store || self.durable < self.clock
     }
 
-    /// Brings everything to disk.
     pub(crate) fn sync(&mut self) {
         if self.disk != self.store {
             self.disk = self.store.clone();
@@ -98,7 +96,7 @@ impl Node {
         self.durable = self.clock;
     }
 
-    /// Ends the process. With the power goes what was not synced.
+    /// Stops the process. A power loss also discards unsynced writes.
     pub(crate) fn crash(&mut self, loses_power: bool) {
         if loses_power {
             self.store = self.disk.clone();
@@ -109,7 +107,7 @@ impl Node {
         self.sending.clear();
     }
 
-    /// The trim that may run: tombstones stay where a capture is open.
+    /// The next trim that can run. Tombstones are kept in ranges that are being handed off.
     pub(crate) fn next_trim(&self) -> Option<Trim> {
         self.decisions.trims().iter().find_map(|trim| {
             let mut trim = trim.clone();
@@ -121,7 +119,7 @@ impl Node {
         })
     }
 
-    /// A write or, without a value, a removal.
+    /// Writes a value if `live` is set, and otherwise deletes the key.
     pub(crate) fn write(&mut self, point: Point, live: bool) -> Stored {
         self.clock += 1;
         let stored = Stored { version: self.clock, live };
@@ -140,9 +138,8 @@ impl Node {
     }
 }
 
-/// Two nodes with the same fingerprint have the same future. What is left out of their decisions,
-/// in which order they learnt of their handoffs, decides nothing before
-/// `handoff::MAX_FINISHED_HANDOFFS` are finished.
+/// Shards with equal hashes behave identically. The order of their handoffs is left out, because it
+/// has no effect until `handoff::MAX_FINISHED_HANDOFFS` of them have finished.
 impl Hash for Node {
     fn hash<H: Hasher>(&self, to: &mut H) {
         let decisions = &self.decisions;

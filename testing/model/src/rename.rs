@@ -1,9 +1,9 @@
-//! Pure. RENAME between shards in small, with the true rules of `renaming`: clients rename, write
-//! and delete a few keys, while requests fail, arrive late, and routers die.
+//! Pure. A model of RENAME across shards that runs the real rules of `renaming`. Clients rename,
+//! write and delete a few keys while requests fail or arrive late and routers crash.
 //!
-//! Each key with its intents is one linearizable object, which is what the ownership protocol
-//! provides. So a crash, a failover or a handoff appears here as a request that is refused, or
-//! whose outcome stays unknown.
+//! Each key with its intents is one linearizable object, as the ownership protocol guarantees. A
+//! crash, failover or handoff therefore appears as a request that is refused or has an unknown
+//! outcome.
 
 use bytes::Bytes;
 use handoff::invariants::Violation;
@@ -13,10 +13,10 @@ use stateright::{Model, Property};
 use crate::exhaustive::Judged;
 
 const KEYS: usize = 3;
-/// More rounds of recovery than any world needs.
+/// More recovery rounds than any state needs.
 const MAX_RECOVERIES: usize = 10;
 
-/// What clients rename, as places of keys, and what may go wrong.
+/// A scenario: two renames, as pairs of key indexes, and a fault budget.
 #[derive(Clone, Debug)]
 pub(crate) struct Renames {
     pub(crate) name: &'static str,
@@ -25,18 +25,18 @@ pub(crate) struct Renames {
     limits: Limits,
 }
 
-/// How often each thing may still happen.
+/// The remaining budget for each kind of event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 struct Limits {
-    /// Requests that fail, and routers that die.
+    /// Failed requests and router crashes.
     faults: u8,
-    /// Routers that begin to finish a rename, whether or not it is abandoned.
+    /// Recoveries that routers start, whether or not the rename is abandoned.
     recoveries: u8,
     /// Writes and deletions by other clients.
     writes: u8,
 }
 
-/// The scenarios. Keys 0 and 1 exist at the beginning.
+/// Returns all rename scenarios. Keys 0 and 1 exist initially.
 pub(crate) fn scenarios() -> Vec<Renames> {
     let limits = Limits { faults: 2, recoveries: 1, writes: 1 };
     let scenario = |(name, about, renames)| Renames { name, about, renames, limits };
@@ -55,15 +55,15 @@ struct Key {
     intents: Intents,
 }
 
-/// See the module.
+/// One state of the rename model.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(crate) struct World {
     keys: [Key; KEYS],
-    /// What a single Redis would hold, which renames at the moment of the commit.
+    /// The contents of a single Redis server that renames at the commit point.
     expected: [Option<u8>; KEYS],
-    /// By the id of an attempt: whether it has committed, and what its client was told.
+    /// For each attempt, whether it has committed and the outcome reported to its client.
     attempts: [(bool, Option<Outcome>); 2],
-    /// The attempts of clients, in the order of their ids, and then recoveries.
+    /// The clients' attempts in id order, followed by recoveries.
     routers: Vec<Option<Attempt>>,
     /// Requests that their router has given up on, and that may still arrive.
     late: Vec<Request>,
@@ -71,7 +71,7 @@ pub(crate) struct World {
     violation: Option<&'static str>,
 }
 
-/// What can happen; numbers are places in [`World`].
+/// One transition of the model. Integers are indexes into the lists of [`World`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Action {
     Answer(usize),
@@ -88,7 +88,7 @@ fn place(name: &[u8]) -> usize {
 }
 
 impl World {
-    /// What the shard of the request's key does; `None` if the request has to wait.
+    /// Applies a request on the shard of its key. Returns `None` if the request must wait.
     fn apply(&mut self, request: &Request) -> Option<Answer> {
         let key = &mut self.keys[place(request.keys()[0])];
         let record = key.value.map(|value| Bytes::from(vec![value]));
@@ -132,20 +132,20 @@ impl World {
         self.keys.iter().flat_map(|key| key.intents.abandoned(u64::MAX))
     }
 
-    /// Every key that a client can read has the expected value, and no client was told wrong.
+    /// Checks that every readable key has the expected value and every reported outcome is correct.
     fn check(&self) -> Result<(), &'static str> {
         self.violation.map_or(Ok(()), Err)?;
         if (0..KEYS).any(|key| !self.is_locked(key) && self.keys[key].value != self.expected[key]) {
-            return Err("a readable key differs from what one Redis would hold");
+            return Err("a readable key differs from a single Redis server's");
         }
         let is_true = |(has_committed, told): &(bool, Option<Outcome>)| match told {
             None | Some(Outcome::Failed(Failure::Unknown(_))) => true,
             Some(outcome) => *has_committed == (*outcome == Outcome::Renamed),
         };
-        if self.attempts.iter().all(is_true) { Ok(()) } else { Err("a client was told wrong") }
+        if self.attempts.iter().all(is_true) { Ok(()) } else { Err("a client got a wrong reply") }
     }
 
-    /// If all routers die now, recovery alone leaves the expected values and no intent.
+    /// Checks that if all routers crash now, recovery leaves the expected values and no intents.
     fn check_recovery(mut self) -> Result<(), &'static str> {
         for _ in 0..MAX_RECOVERIES {
             let Some(rename) = self.unfinished().next().cloned() else { return self.check() };

@@ -1,112 +1,111 @@
-//! Pure. The small worlds that are explored: who owns what, who may do what how often.
+//! Pure. Describes a scenario: the initial ownership, the workload and the fault budget.
 
 use handoff::{ClusterId, Decisions, Incarnation, Server, Version};
 use ring::{Placement, Point, RangeMap, RangeSet, RingDocument, RingRange};
 
-/// The cluster of all of them.
+/// The cluster id in every scenario.
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
-/// The version of what is there at the beginning.
+/// The version of the initial records.
 pub(crate) const FIRST_VERSION: Version = 1;
 
-/// A server on its n-th volume.
+/// The identity of a shard on its n-th volume.
 pub(crate) fn server(node: usize, volume: usize) -> Server {
     let incarnation = Incarnation(0x100 * (volume as u128 + 1) + node as u128);
     Server { name: format!("kv-{node}"), incarnation }
 }
 
-/// The range of these points.
+/// The points from `start` to `last`, inclusive.
 pub(crate) fn ranges(start: u128, last: u128) -> RangeSet {
     RingRange::new(Point(start), Point(last)).into_iter().collect()
 }
 
-/// The first ring document, with these members.
+/// The initial ring document with these members.
 fn first_document(members: impl Iterator<Item = usize>) -> RingDocument {
     let members = members.map(|node| server(node, 0));
     let members: Vec<_> = members.map(|one| (one.name, one.incarnation.to_string())).collect();
     let members = members.iter().map(|(name, incarnation)| (&**name, &**incarnation));
     let first = RingDocument::bootstrap(&CLUSTER.to_string(), Placement::Classic, 1, members);
-    RingDocument { term: 1, ..first.expect("a scenario has a ring") }
+    RingDocument { term: 1, ..first.expect("the scenario's ring is valid") }
 }
 
-/// How often each thing may still happen in one execution. What is not limited follows from these.
+/// The remaining budget for each kind of event in one execution. This bounds all other events.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Limits {
-    /// Handoffs that are planned by nobody sensible.
+    /// Handoffs started without the planner.
     pub(crate) handoffs: u8,
-    /// Losses of power, of each node at most one.
+    /// Power losses.
     pub(crate) power_losses: u8,
-    /// Deaths of a process that leave what was written, of each node at most one.
+    /// Process crashes, which preserve unsynced writes.
     pub(crate) kills: u8,
-    /// Connections that break though both ends are there.
+    /// Connections that break while both ends are running.
     pub(crate) breaks: u8,
-    /// Requests to give a handoff up.
+    /// Requests to cancel a handoff.
     pub(crate) cancels: u8,
-    /// Pauses that get too long.
+    /// Freezes that exceed their time limit.
     pub(crate) pauses: u8,
-    /// Rounds of coordinators.
+    /// Coordinator rounds.
     pub(crate) rounds: u8,
-    /// Coordinators that take over.
+    /// Coordinator takeovers.
     pub(crate) takeovers: u8,
     pub(crate) volume_losses: u8,
-    /// Starts of a process on a volume that was lost to the cluster.
+    /// Processes that start on a lost volume.
     pub(crate) returns: u8,
-    /// Servers that are removed once they may be.
+    /// Removals of retired shards.
     pub(crate) removals: u8,
 }
 
-/// One small world.
+/// The configuration of one search.
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) name: &'static str,
-    /// What it is there for.
+    /// A description of what the scenario covers.
     pub(crate) about: &'static str,
     pub(crate) n_nodes: usize,
-    /// Who owns what at the beginning. The owners are the members of the ring then.
+    /// The initial ownership. The owners are the initial members of the ring.
     pub(crate) owned: Vec<(RangeSet, usize)>,
-    /// The members that people wish for, in this order: the planner of `rebalance` works towards
-    /// them. Without any, handoffs are planned by nobody sensible: any part of the ring from
-    /// whoever owns it to anybody, at any time, with an epoch above all that is recorded at that
-    /// instant. What is sent may come much later.
+    /// The sequence of desired memberships that the `rebalance` planner works towards. If it is
+    /// empty, handoffs are arbitrary: any ranges move from their owner to any shard at any time, at
+    /// an epoch above all those recorded so far. The requests may arrive much later.
     pub(crate) wishes: Vec<Vec<usize>>,
-    /// Who shall own what by a wish: for each range the nodes in order of preference.
+    /// Replaces consistent hashing: the possible owners of each range, in order of preference.
     pub(crate) preferred: Vec<(RangeSet, Vec<usize>)>,
-    /// What a handoff of nobody sensible may move.
+    /// The ranges that an arbitrary handoff may move.
     pub(crate) pieces: Vec<RangeSet>,
-    /// The only ones that there are, in this order; anything where it is empty.
+    /// If not empty, the only handoffs that start, in order, as source, target and ranges.
     pub(crate) script: Vec<(usize, usize, RangeSet)>,
-    /// Points that hold a key, which is there at the beginning.
+    /// The points that hold a key. Every key exists initially.
     pub(crate) keys: Vec<Point>,
     pub(crate) n_clients: u8,
-    /// How many things each client does at most.
+    /// The maximum number of operations per client.
     pub(crate) n_operations: u8,
-    /// What these may be.
+    /// The operations that clients choose from.
     pub(crate) operations: Vec<Operation>,
-    /// Whether every world must end well once faults stop.
+    /// Whether every state must converge once faults stop.
     pub(crate) must_settle: bool,
-    /// Whether a second judge looks at the history of each key (`stateright`'s).
+    /// Whether to run `stateright`'s linearizability checker on each key's history.
     pub(crate) judges_histories: bool,
-    /// Records in one piece of a scan.
+    /// The number of records per chunk of a scan.
     pub(crate) chunk: usize,
-    /// Whether the scan reads a piece before there is room for it.
+    /// Whether the scan reads a chunk in one step and sends it in a later one.
     pub(crate) reads_ahead: bool,
-    /// Closed connections of each handoff whose frames may still come.
+    /// The number of closed connections per handoff whose frames can still arrive.
     pub(crate) stale: usize,
-    /// Whether time passes between the record of a freeze and its being in force.
+    /// Whether other events can occur between recording a freeze and putting it into effect.
     pub(crate) freeze_lags: bool,
     pub(crate) limits: Limits,
 }
 
-/// What a client does.
+/// A client operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Operation {
     Read,
     Write,
-    /// Removes what is there.
+    /// Deletes an existing key.
     Remove,
 }
 
 impl Scenario {
-    /// Nothing happens in it yet.
+    /// A scenario with no ranges, clients or faults.
     pub(crate) fn empty(name: &'static str, about: &'static str) -> Self {
         Self {
             name,
@@ -131,12 +130,12 @@ impl Scenario {
         }
     }
 
-    /// The ring document at the beginning.
+    /// The initial ring document.
     pub(crate) fn document(&self) -> RingDocument {
         first_document(self.owned.iter().map(|(_, owner)| *owner)).bootstrapped()
     }
 
-    /// The record of a node at the beginning.
+    /// The initial ownership state of a shard.
     pub(crate) fn decisions(&self, node: usize) -> Decisions {
         let mut decisions = Decisions::new(CLUSTER, server(node, 0));
         let owned = self.owned.iter().filter(|(_, owner)| *owner == node);
@@ -148,12 +147,12 @@ impl Scenario {
         decisions
     }
 
-    /// Everything that somebody shall own.
+    /// All ranges that must have an owner.
     pub(crate) fn all(&self) -> RangeSet {
         self.owned.iter().flat_map(|(ranges, _)| ranges.iter()).collect()
     }
 
-    /// Who shall own what by this ring document.
+    /// The desired owner of each range under `document`.
     pub(crate) fn assignment(&self, document: &RingDocument) -> RangeMap<String> {
         let owned = self.preferred.iter().flat_map(|(ranges, preferred)| {
             let mut names = preferred.iter().map(|node| server(*node, 0).name);

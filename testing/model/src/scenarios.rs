@@ -1,5 +1,5 @@
-//! Pure. The scenarios that are searched: each small enough to be exhausted, all together with
-//! every fault in them.
+//! Pure. The scenarios. Each is small enough to search exhaustively, and together they cover every
+//! kind of fault.
 
 use ring::Point;
 
@@ -8,7 +8,7 @@ use crate::scenario::{Limits, Operation, Scenario, ranges};
 const FIRST: Point = Point(3);
 const SECOND: Point = Point(6);
 
-/// Those of every run.
+/// The scenarios that run by default.
 pub(crate) fn small() -> Vec<Scenario> {
     vec![
         stream(),
@@ -24,7 +24,7 @@ pub(crate) fn small() -> Vec<Scenario> {
     ]
 }
 
-/// Those of a campaign besides: the same with more of everything.
+/// The additional scenarios for `--large`, mostly the same ones with higher limits.
 pub(crate) fn large() -> Vec<Scenario> {
     let more = |name, scenario: Scenario, limits| Scenario { name, limits, ..scenario };
     vec![
@@ -52,7 +52,7 @@ pub(crate) fn large() -> Vec<Scenario> {
     ]
 }
 
-/// One range with a key at the first of two nodes, and a handoff of it under a client's writes.
+/// Two shards, and one handoff of a range with a single key while a client writes to it.
 fn pair(name: &'static str, about: &'static str) -> Scenario {
     Scenario {
         n_nodes: 2,
@@ -72,7 +72,7 @@ fn stream() -> Scenario {
         chunk: 1,
         n_clients: 2,
         limits: Limits { handoffs: 1, power_losses: 1, ..Limits::default() },
-        ..pair("stream", "a handoff record by record under writes, with a loss of power")
+        ..pair("stream", "a record-by-record handoff under writes, with a power loss")
     }
 }
 
@@ -81,7 +81,7 @@ fn overtaken() -> Scenario {
         reads_ahead: true,
         n_operations: 2,
         limits: Limits { handoffs: 1, breaks: 1, ..Limits::default() },
-        ..pair("overtaken", "captured writes overtake what the scan has read before")
+        ..pair("overtaken", "captured writes overtake records that the scan has already read")
     }
 }
 
@@ -91,7 +91,7 @@ fn breaks() -> Scenario {
         chunk: 1,
         stale: 1,
         limits: Limits { handoffs: 1, breaks: 1, kills: 1, ..Limits::default() },
-        ..pair("breaks", "connections that break, and frames that come late")
+        ..pair("breaks", "broken connections and late frames")
     }
 }
 
@@ -107,7 +107,7 @@ fn freeze() -> Scenario {
             cancels: 1,
             ..Limits::default()
         },
-        ..pair("freeze", "a freeze that is in force late, a pause that is long, a cancel")
+        ..pair("freeze", "a delayed freeze, a freeze timeout and a cancellation")
     }
 }
 
@@ -116,7 +116,7 @@ fn there_and_back() -> Scenario {
         script: vec![(0, 1, ranges(0, 9)), (1, 0, ranges(0, 9))],
         limits: Limits { handoffs: 2, power_losses: 1, ..Limits::default() },
         stale: 1,
-        ..pair("there-and-back", "a range comes back to where it was, and so must no old record")
+        ..pair("there-and-back", "a range returns to its former owner without reviving old records")
     }
 }
 
@@ -128,7 +128,10 @@ fn anywhere() -> Scenario {
         script: Vec::new(),
         operations: vec![Operation::Write],
         limits: Limits { handoffs: 2, ..Limits::default() },
-        ..pair("anywhere", "any handoffs of two ranges between three nodes, with late requests")
+        ..pair(
+            "anywhere",
+            "arbitrary handoffs of two ranges among three shards, with late requests",
+        )
     }
 }
 
@@ -138,11 +141,11 @@ fn histories() -> Scenario {
         operations: vec![Operation::Read, Operation::Write, Operation::Remove],
         n_clients: 2,
         limits: Limits { handoffs: 1, power_losses: 1, ..Limits::default() },
-        ..pair("histories", "two clients, whose histories a second judge finds linearizable")
+        ..pair("histories", "the histories of two clients are checked for linearizability")
     }
 }
 
-/// The whole ring at two nodes, and a planner.
+/// Two shards that own the whole ring, with handoffs planned by a coordinator.
 fn planned(name: &'static str, about: &'static str) -> Scenario {
     let (low, high) = (ranges(0, 9), ranges(10, u128::MAX));
     Scenario {
@@ -160,7 +163,7 @@ fn growth() -> Scenario {
         keys: vec![FIRST],
         wishes: vec![vec![0, 1], vec![0, 1, 2], vec![0, 1]],
         limits: Limits { rounds: 3, takeovers: 1, ..Limits::default() },
-        ..planned("growth", "a server joins, and is not wanted any more before that is done")
+        ..planned("growth", "a shard joins and is removed again before the rebalance ends")
     }
 }
 
@@ -168,7 +171,7 @@ fn leaving() -> Scenario {
     Scenario {
         wishes: vec![vec![0], vec![0, 1]],
         limits: Limits { rounds: 4, removals: 1, ..Limits::default() },
-        ..planned("leaving", "a server leaves, and is wanted again at any moment")
+        ..planned("leaving", "a shard leaves and is added back at any moment")
     }
 }
 
@@ -176,7 +179,7 @@ fn loss() -> Scenario {
     Scenario {
         wishes: vec![vec![0, 1]],
         limits: Limits { rounds: 5, volume_losses: 1, returns: 1, ..Limits::default() },
-        ..planned("loss", "a volume is lost and declared so, and turns up again")
+        ..planned("loss", "a volume is lost, is declared lost and then reappears")
     }
 }
 
@@ -185,7 +188,10 @@ fn change_after_loss() -> Scenario {
         wishes: vec![vec![0, 1], vec![0]],
         must_settle: false,
         limits: Limits { rounds: 6, volume_losses: 1, ..Limits::default() },
-        ..planned("change-after-loss", "the ring changes between the grants that make a loss good")
+        ..planned(
+            "change-after-loss",
+            "the ring changes between the grants that reassign lost ranges",
+        )
     }
 }
 
@@ -194,7 +200,7 @@ fn late_receive() -> Scenario {
         must_settle: true,
         limits: Limits { rounds: 2, volume_losses: 1, ..Limits::default() },
         name: "late-receive",
-        about: "a RECEIVE that was meant for a volume that is lost comes to its successor",
+        about: "a RECEIVE intended for a lost volume reaches its replacement",
         ..change_after_loss()
     }
 }

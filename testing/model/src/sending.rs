@@ -1,51 +1,51 @@
-//! Pure. What a source knows of a handoff's stream.
+//! Pure. The source's in-memory state for a handoff stream.
 
 use handoff::invariants::Stored;
 use handoff::{Cursor, Version};
 use ring::Point;
 
-/// What a source knows of its stream, until it stops.
+/// The state of an outgoing handoff, which is lost when the source stops.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Sending {
-    /// Writes captured and not sent.
+    /// Captured writes that have not been sent.
     pub(crate) queue: Vec<(Point, Stored)>,
-    /// What is not in the queue has a version up to this one.
+    /// Every write that is not in the queue has at most this version.
     pub(crate) base: Version,
-    /// What is sent on this connection, since the target has told how far it is.
+    /// The stream on the current connection, once the target has reported its cursor.
     pub(crate) stream: Option<Stream>,
-    /// Whether the freeze is in force.
+    /// Whether the freeze is in effect.
     pub(crate) held: bool,
     /// The version clock of the latest END.
     pub(crate) end_clock: Option<Version>,
-    /// The target is asked to decide as soon as it can be.
+    /// Whether to request a decision from the target at the first opportunity.
     pub(crate) wants_decision: bool,
-    /// It has been asked on this connection.
+    /// Whether a decision has been requested on the current connection.
     pub(crate) has_asked: bool,
 }
 
-/// What is being sent on one connection.
+/// The progress of the stream on one connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Stream {
-    /// From where.
+    /// The cursor from which the stream resumed.
     pub(crate) from: Cursor,
     /// Every write up to this version was durable when the scan began, or is captured.
     pub(crate) base: Version,
-    /// Known to be on disk.
+    /// The highest version known to be on disk.
     pub(crate) synced: Version,
     /// The newest captured write that was sent.
     pub(crate) drained: Version,
-    /// What the scan has read and not sent.
+    /// The chunk that the scan has read but not sent.
     pub(crate) ahead: Option<Vec<(Point, Stored)>>,
-    /// The last point that the scan has looked at.
+    /// The last point that the scan has read.
     pub(crate) scanned: Option<Point>,
-    /// The last point of which nothing is missing.
+    /// The last point up to which the scan has sent every record.
     pub(crate) passed: Option<Point>,
     /// Whether the scan is done.
     pub(crate) done: bool,
 }
 
 impl Sending {
-    /// Lets go of what waits; a scan that begins after it finds it on disk.
+    /// Discards the queued writes. A later scan finds them in the store.
     pub(crate) fn discard(&mut self) {
         if let Some((_, last)) = self.queue.last() {
             self.base = self.base.max(last.version);
@@ -61,8 +61,7 @@ impl Sending {
 }
 
 impl Stream {
-    /// Below the point from which the stream goes on nothing new is claimed before the scan has
-    /// passed it.
+    /// The cursor to send with a chunk; `None` until the scan reaches the point it resumed from.
     pub(crate) fn claim(&self) -> Option<Cursor> {
         let point = self.passed?;
         let watermark = self.base.max(self.drained);

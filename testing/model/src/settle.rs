@@ -1,5 +1,5 @@
-//! Pure. What happens once faults have stopped: one fair schedule, in which whoever can go on does,
-//! until nothing is left to do. Every reachable world must end well by it (EventuallyDone).
+//! Pure. The liveness check (EventuallyDone). Once faults stop, one fair schedule runs until no
+//! action is left, and must bring every reachable state to convergence.
 
 use std::collections::BTreeSet;
 
@@ -17,8 +17,8 @@ fn not_done(detail: String) -> Violation {
 }
 
 impl World {
-    /// The world as it is when faults stop: nothing more is asked for, what is late is lost, and
-    /// people have settled what only they can.
+    /// Returns the state at the moment that faults stop: clients start no more operations, requests
+    /// in flight are lost, and the user has accepted the loss of every lost volume.
     pub(crate) fn without_faults(&self, scenario: &Scenario) -> Self {
         let mut world = self.clone();
         world.left = Limits::default();
@@ -36,10 +36,10 @@ impl World {
         world
     }
 
-    /// The world after the next step of the fair schedule; `None` where all is done.
+    /// Returns the state after the next step of the fair schedule, or `None` if it has converged.
     ///
     /// # Errors
-    /// A predicate does not hold, or nothing goes on and not all is done.
+    /// Fails if an invariant is violated, or no progress is possible before convergence.
     pub(crate) fn settled_further(&self, scenario: &Scenario) -> Result<Option<Self>, Violation> {
         let next = match self.next_fair(scenario) {
             Some(action) => self
@@ -55,7 +55,7 @@ impl World {
         }
     }
 
-    /// What can go on does, in this order. Late requests are lost.
+    /// Picks the enabled action with the highest priority. Late requests are never delivered.
     fn next_fair(&self, scenario: &Scenario) -> Option<Action> {
         let order = |action: &Action| match action {
             Action::Restart(_) => Some(0),
@@ -64,7 +64,7 @@ impl World {
             }
             Action::Hear(_) | Action::Take(_) => Some(2),
             Action::Source(_, _, Do::Hold) => Some(3),
-            // To a volume that is gone it connects for ever, which changes nothing.
+            // Reconnecting to a lost volume would repeat forever without progress.
             Action::Source(node, id, Do::Connect) => {
                 let peer = &self.nodes[*node].decisions.handoffs()[id].peer;
                 let is_there =
@@ -84,7 +84,7 @@ impl World {
         first.or_else(|| self.next_orphan().filter(|_| scenario.wishes.is_empty()))
     }
 
-    /// Where nobody sensible plans, what nobody will ever give is cancelled, as a planner would.
+    /// Cancels a handoff that has a target but no source, as the planner would if there were one.
     fn next_orphan(&self) -> Option<Action> {
         let is_given = |id| self.nodes.iter().any(|node| node.source(id).is_some());
         self.nodes.iter().find_map(|node| {
@@ -96,7 +96,7 @@ impl World {
         })
     }
 
-    /// After one round of the coordinator that is there, all of whose requests arrive.
+    /// Returns the state after one round of the latest coordinator, with all requests delivered.
     fn coordinated(&self, scenario: &Scenario) -> Result<Self, Violation> {
         let mut world = self.clone();
         if world.coordinators.is_empty() {
@@ -114,7 +114,7 @@ impl World {
         Ok(world)
     }
 
-    /// Whether everything is as people wish, and nothing is left to do.
+    /// Checks that the cluster has reached its desired state and has no work left.
     fn check_done(&self, scenario: &Scenario) -> Outcome {
         let nodes = self.nodes.iter().take(scenario.n_nodes);
         let nodes: Vec<Snapshot<'_>> = nodes

@@ -1,5 +1,5 @@
-//! Pure. What a node does around the rules of `handoff`: as `kvnode` does it, step for step,
-//! without bytes.
+//! Pure. Drives the rules of `handoff` on a model shard, in the same order of steps as `kvnode` but
+//! without I/O.
 
 use handoff::invariants::{Stored, Violation};
 use handoff::{
@@ -14,7 +14,7 @@ use crate::network::{Answer, Frame, Link, Links, Request, TargetEnd};
 use crate::node::Node;
 use crate::sending::Sending;
 
-/// A node and what it reaches.
+/// A shard, together with its connections and the committed ring document.
 pub(crate) struct Shell<'a> {
     pub(crate) node: &'a mut Node,
     pub(crate) links: &'a mut Links,
@@ -23,8 +23,8 @@ pub(crate) struct Shell<'a> {
 
 pub(crate) type Outcome = Result<(), Violation>;
 
-/// What came of an event. That a peer or a disk went back behind what it had promised must not be;
-/// whatever else is refused changes nothing.
+/// Turns a contradiction, which means that a peer or a disk has lost durable state, into a
+/// violation. Any other refusal changes nothing and yields `None`.
 fn accepted<T>(outcome: Result<T, Refusal>) -> Result<Option<T>, Violation> {
     match outcome {
         Ok(accepted) => Ok(Some(accepted)),
@@ -36,7 +36,7 @@ fn accepted<T>(outcome: Result<T, Refusal>) -> Result<Option<T>, Violation> {
 }
 
 impl Shell<'_> {
-    /// Makes decisions durable; the store goes first.
+    /// Persists changed decisions, syncing the store first.
     fn persist(&mut self) {
         if self.node.decisions.take_changed() && !planted::is(Bug::DecideBeforeSync) {
             self.node.sync();
@@ -57,7 +57,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// The node's own live read of the committed ring document.
+    /// Reads the committed ring document and updates the shard's admission.
     pub(crate) fn read_ring(&mut self) {
         self.node.decisions.observe_committed(self.committed);
         self.persist();
@@ -68,7 +68,7 @@ impl Shell<'_> {
         };
     }
 
-    /// Carries out one request. A refused one changes nothing.
+    /// Handles a coordinator request, ignoring it if it is refused.
     pub(crate) fn ask(&mut self, request: &Request) -> Outcome {
         if self.node.decisions.take_head(request.head()).is_err() {
             return Ok(());
@@ -112,7 +112,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// Deletes whatever lies in ranges that come; durable before they are recorded as here.
+    /// Deletes old records in incoming ranges. This is synced before the ranges are recorded.
     fn empty(&mut self, ranges: &RangeSet) {
         self.node.store.records.retain(|(point, _), _| !ranges.contains(*point));
     }
@@ -130,7 +130,7 @@ impl Shell<'_> {
         }
     }
 
-    /// An event at a target that comes from no frame; its answer goes to whoever is connected.
+    /// Applies a target event that comes from no frame, and replies if a source is connected.
     fn target_alone(&mut self, id: HandoffId, event: TargetEvent) -> Outcome {
         let terms = self.node.decisions.handoffs()[&id].terms();
         let answer = self.target(id, &terms, event, &TargetFacts::default())?;
@@ -151,7 +151,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// One event of the source's machine and what follows from it.
+    /// Applies an event to the source's state machine and performs its effects.
     pub(crate) fn source(&mut self, id: HandoffId, event: SourceEvent) -> Outcome {
         let end_clock = self.node.sending.get(&id).and_then(|sending| sending.end_clock);
         let highest_version = end_clock.unwrap_or(self.node.clock);
@@ -182,7 +182,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// Whether there was a connection on which the target may still read this.
+    /// Sends a frame, and returns whether there was an open connection to send it on.
     pub(crate) fn send(&mut self, id: HandoffId, frame: Frame) -> bool {
         let link = self.links.of_source(self.node.index, id);
         let Some(link) = link.filter(|link| link.at_target != TargetEnd::Closed) else {
@@ -192,7 +192,7 @@ impl Shell<'_> {
         true
     }
 
-    /// The greeting of a new connection says the same.
+    /// Sends the source's final state, or reconnects, since the greeting carries the same state.
     fn tell(&mut self, id: HandoffId, frame: Frame) {
         if !self.send(id, frame) {
             self.connect(id);
@@ -206,7 +206,7 @@ impl Shell<'_> {
         self.send(id, Frame::DecideNow);
     }
 
-    /// A new connection; what was under way on the one before is found again by its version.
+    /// Opens a new connection. Records lost on the previous one are found again by their versions.
     pub(crate) fn connect(&mut self, id: HandoffId) {
         let handoff = &self.node.decisions.handoffs()[&id];
         let Some(state) = handoff.source() else { return };
@@ -227,7 +227,7 @@ impl Shell<'_> {
         });
     }
 
-    /// One event of the target's machine; its answer.
+    /// Applies an event to the target's state machine and returns the reply.
     pub(crate) fn target(
         &mut self,
         id: HandoffId,
@@ -256,7 +256,7 @@ impl Shell<'_> {
         }))
     }
 
-    /// A target that has finished reads no more, and forgets how far it was.
+    /// If the target has finished the handoff, drops its cursor and closes its connection.
     pub(crate) fn end_target(&mut self, id: HandoffId) {
         let state = self.node.decisions.handoffs().get(&id).and_then(handoff::Handoff::target);
         if !state.is_none_or(TargetState::is_finished) {
@@ -272,7 +272,7 @@ impl Shell<'_> {
         }
     }
 
-    /// Deletes what the next trim names.
+    /// Runs the next pending trim.
     pub(crate) fn trim(&mut self) {
         let Some(trim) = self.node.next_trim() else { return };
         let goes = |(point, _): &(Point, Vec<u8>), stored: &Stored| {

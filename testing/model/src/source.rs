@@ -1,5 +1,5 @@
-//! Pure. The stream of a handoff at its source: a scan of what is stored, captured writes, and what
-//! each answer of the target makes of them.
+//! Pure. The source's end of a handoff stream: it scans stored records, sends captured writes and
+//! handles the target's replies.
 
 use handoff::invariants::Stored;
 use handoff::{Cursor, HandoffId, SourceEvent, SourceState, Version};
@@ -13,7 +13,7 @@ use crate::sending::Stream;
 use crate::shell::{Outcome, Shell};
 
 impl Shell<'_> {
-    /// Does something for one of its handoffs.
+    /// Takes one step in an outgoing handoff.
     pub(crate) fn act(&mut self, scenario: &Scenario, id: HandoffId, what: Do) -> Outcome {
         match what {
             Do::Connect => self.connect(id),
@@ -26,7 +26,7 @@ impl Shell<'_> {
             Do::Send => self.send_piece(id, scenario.chunk),
             Do::Drain => self.drain(id),
             Do::Freeze => {
-                // Until FROZEN is in force commands still run.
+                // Commands still run until FROZEN takes effect.
                 self.source(id, SourceEvent::CaughtUp)?;
                 if planted::is(Bug::EndBeforeHold) {
                     self.drain(id);
@@ -45,7 +45,7 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// The next answer that the source hears.
+    /// Handles the next reply from the target.
     pub(crate) fn hear(&mut self, id: HandoffId) -> Outcome {
         let Some(link) = self.links.of_source(self.node.index, id) else { return Ok(()) };
         match link.answers.remove(0) {
@@ -60,7 +60,7 @@ impl Shell<'_> {
         }
     }
 
-    /// Streams from where the target is; a source that wants a decision asks for that instead.
+    /// Resumes the stream from the target's cursor, or requests a decision if one is due.
     fn go_on(&mut self, id: HandoffId, from: Cursor) {
         let is_frozen = self.node.source(id) == Some(SourceState::Frozen);
         let Some(sending) = self.node.sending.get_mut(&id) else { return };
@@ -77,15 +77,15 @@ impl Shell<'_> {
         }
     }
 
-    /// What is streamed is on disk before.
+    /// Syncs the store, because records must be on disk before they are streamed.
     fn sync_to_stream(&mut self) {
         if !planted::is(Bug::StreamUnsynced) {
             self.node.sync();
         }
     }
 
-    /// Reads the next piece of the scan, of at most so many records. What is read ahead may be
-    /// overtaken by captured writes.
+    /// Reads up to `chunk` more records of the scan. Captured writes may overtake them before they
+    /// are sent.
     fn read_piece(&mut self, id: HandoffId, chunk: usize) {
         let ranges = &self.node.decisions.handoffs()[&id].ranges;
         let Some(sending) = self.node.sending.get_mut(&id) else { return };
@@ -111,7 +111,7 @@ impl Shell<'_> {
         }
     }
 
-    /// Sends the piece that was read; after the last one of a frozen source END.
+    /// Sends the chunk that was read. A frozen source follows the last chunk with END.
     fn send_piece(&mut self, id: HandoffId, chunk: usize) {
         let is_frozen = self.node.source(id) == Some(SourceState::Frozen);
         let last = self.node.decisions.handoffs()[&id].ranges.last_point();
@@ -119,7 +119,7 @@ impl Shell<'_> {
         let Some(stream) = &mut sending.stream else { return };
         let Some(piece) = stream.ahead.take() else { return };
         stream.done = piece.len() < chunk;
-        // Another key may lie on the same point.
+        // Another key may have the same point.
         let passed = stream.scanned.and_then(Point::previous);
         stream.passed = if stream.done { last } else { passed };
         let (claim, is_done) = (stream.claim(), stream.done);
@@ -145,7 +145,7 @@ impl Shell<'_> {
         self.send(id, Frame::Piece(records, claim));
     }
 
-    /// The freeze is in force: a last sync, the rest of the stream, END.
+    /// Puts the freeze into effect: syncs, sends the rest of the stream, and sends END.
     fn hold(&mut self, id: HandoffId) {
         let Some(sending) = self.node.sending.get_mut(&id) else { return };
         sending.held = true;

@@ -1,4 +1,4 @@
-//! Pure. What each action makes of a world.
+//! Pure. The model's transition function.
 
 use handoff::invariants::last_out;
 use handoff::{Decisions, Server, Terms};
@@ -16,7 +16,7 @@ use crate::shell::Outcome;
 use crate::world::{Printed, World};
 
 impl World {
-    /// What an action makes of the world; `None` where it makes nothing of it.
+    /// Returns the state after `action`, or `None` if the action changes nothing.
     pub(crate) fn after(&self, scenario: &Scenario, action: &Action) -> Option<Self> {
         let mut next = self.clone();
         let outcome = next.act(scenario, action);
@@ -96,7 +96,7 @@ impl World {
         Ok(())
     }
 
-    /// A request arrives; if it is accepted the coordinator goes on to what comes then.
+    /// Delivers a request and, if it is accepted, sends its follow-up request.
     pub(crate) fn deliver(&mut self, request: &Request) -> Outcome {
         let Some(node) = self.by_name(&request.to.name) else { return Ok(()) };
         self.at(node, |shell| shell.ask(request))?;
@@ -129,7 +129,7 @@ impl World {
         self.acknowledge(node);
     }
 
-    /// A process ends. What survives took effect, though nobody was told.
+    /// Stops a shard's process. Writes that survive take effect, even if unacknowledged.
     pub(crate) fn stop(&mut self, scenario: &Scenario, index: usize, loses_power: bool) {
         let mut node = Node::clone(&self.nodes[index]);
         node.crash(loses_power);
@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// The server stops, and gets an empty volume in place of the one that is returned.
+    /// Stops a shard and gives it an empty volume. Returns the state on the old volume.
     fn replace_volume(&mut self, scenario: &Scenario, index: usize) -> Node {
         self.stop(scenario, index, true);
         self.n_volumes += 1;

@@ -1,4 +1,4 @@
-//! Pure. What a target does with the frames of a connection.
+//! Pure. The target's end of a handoff stream.
 
 use handoff::invariants::Stored;
 use handoff::{Cursor, Handoff, HandoffId, SourceState, TargetEvent, TargetFacts, TargetState};
@@ -9,7 +9,7 @@ use crate::network::{Frame, TargetEnd};
 use crate::node::name;
 use crate::shell::{Outcome, Shell};
 
-/// The event that a greeting is, by the state that the source is in.
+/// The event for a greeting from a source in `state`.
 const fn event_of(state: SourceState) -> TargetEvent {
     match state {
         SourceState::Copying => TargetEvent::Hello,
@@ -20,7 +20,7 @@ const fn event_of(state: SourceState) -> TargetEvent {
 }
 
 impl Shell<'_> {
-    /// The next frame of a connection.
+    /// Handles the next frame on a connection.
     pub(crate) fn take(&mut self, index: usize) -> Outcome {
         let link = &mut self.links.0[index];
         let (id, mut facts) = (link.id, TargetFacts::default());
@@ -30,8 +30,7 @@ impl Shell<'_> {
                 self.apply(id, &records, claim);
                 None
             }
-            // It says what it claims, so nothing can be missing that was sent before it on the
-            // same connection.
+            // The connection preserves order, so everything that the cursor covers has arrived.
             Frame::End(cursor, version_clock) => {
                 if self.is_receiving(id) {
                     self.node.store.notes.insert(id, cursor);
@@ -54,8 +53,8 @@ impl Shell<'_> {
         Ok(())
     }
 
-    /// A new connection takes the place of an older one, of which nothing more is applied. What has
-    /// come before is on disk before anything is told of it.
+    /// Handles a greeting. The new connection supersedes any older one, whose remaining frames are
+    /// dropped. Records received so far are synced before the target reports its cursor.
     fn greet(&mut self, index: usize, event: TargetEvent) -> Option<TargetEvent> {
         let link = &mut self.links.0[index];
         let (id, is_for_this) = (link.id, link.target == *self.node.decisions.server());
@@ -77,7 +76,7 @@ impl Shell<'_> {
         known.and_then(Handoff::target) == Some(TargetState::Receiving)
     }
 
-    /// Applies what came, with the note of how far that is, in one commit.
+    /// Applies records and updates the cursor in one commit.
     fn apply(&mut self, id: HandoffId, records: &[(Point, Stored)], claim: Option<Cursor>) {
         if !self.is_receiving(id) && !planted::is(Bug::ApplyAfterDecision) {
             return;

@@ -1,4 +1,4 @@
-//! Walks through worlds at random, and searches the smallest scenario exhaustively.
+//! Random walks through the scenarios, and an exhaustive search of the smallest one.
 
 use proptest::prelude::*;
 use ring::Point;
@@ -8,7 +8,7 @@ use crate::scenario::{Limits, Scenario, ranges};
 use crate::scenarios::small;
 use crate::world::World;
 
-/// A way of so many random steps through a scenario, after which all must end well.
+/// Takes one random step per choice, and then checks that the state converges.
 fn walk(scenario: Scenario, choices: &[usize]) {
     let mut world = World::new(&scenario);
     for choice in choices {
@@ -21,7 +21,7 @@ fn walk(scenario: Scenario, choices: &[usize]) {
     Exploration::new(scenario).judge(&world).unwrap();
 }
 
-/// Too large for a search: many handoffs of any ranges, with every fault again and again.
+/// A scenario too large to search: many arbitrary handoffs under repeated faults.
 fn storm() -> Scenario {
     let piece = |start| ranges(start, start + 1);
     Scenario {
@@ -48,20 +48,20 @@ fn storm() -> Scenario {
 
 proptest! {
     #[test]
-    fn no_walk_breaks_a_predicate(choices in prop::collection::vec(0..1_000_usize, 150)) {
+    fn random_walks_violate_no_invariant(choices in prop::collection::vec(0..1_000_usize, 150)) {
         for scenario in small() {
             walk(scenario, &choices);
         }
     }
 
     #[test]
-    fn no_storm_breaks_a_predicate(choices in prop::collection::vec(0..1_000_usize, 600)) {
+    fn fault_storms_violate_no_invariant(choices in prop::collection::vec(0..1_000_usize, 600)) {
         walk(storm(), &choices);
     }
 }
 
 #[test]
-fn the_smallest_scenario_is_exhausted() {
+fn the_smallest_scenario_passes_an_exhaustive_search() {
     let scenario = small().into_iter().find(|one| one.name == "loss").unwrap();
     let found = search(Exploration::new(scenario), None);
     assert!(found.is_exhausted, "{:?}", found.counterexample);

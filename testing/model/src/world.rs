@@ -1,4 +1,4 @@
-//! Pure. The whole small world at one instant.
+//! Pure. The global state of the ownership model.
 
 use std::collections::BTreeSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -15,7 +15,7 @@ use crate::node::{Node, name};
 use crate::scenario::{FIRST_VERSION, Limits, Scenario};
 use crate::shell::Shell;
 
-/// Something that seldom changes, with its fingerprint.
+/// A shared value that rarely changes, with its cached hash.
 #[derive(Clone, Debug)]
 pub(crate) struct Printed<T> {
     value: Arc<T>,
@@ -29,7 +29,7 @@ impl<T: Hash> Printed<T> {
         Self { value: Arc::new(value), print: hasher.finish() }
     }
 
-    /// Whether it is the same value at the same place.
+    /// Whether both refer to the same allocation.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.value, &other.value)
     }
@@ -55,48 +55,48 @@ impl<T> Hash for Printed<T> {
     }
 }
 
-/// One coordinator, as far as it keeps anything. Its term is that of the document.
+/// The state of a coordinator. Its term is the term of its document.
 #[derive(Clone, Debug, PartialEq, Hash)]
 pub(crate) struct Coordinator {
-    /// The committed document that it knows.
+    /// The coordinator's view of the committed document.
     pub(crate) document: RingDocument,
-    /// What it is having recorded, and by whom.
+    /// The proposed document, and the shards that must record it.
     pub(crate) proposal: Option<(RingDocument, Vec<Server>)>,
 }
 
-/// See the module.
+/// One state of the ownership model.
 #[derive(Clone, Debug)]
 pub(crate) struct World {
-    /// The nodes; volumes that were lost to the cluster come after those that are in it.
+    /// The cluster's shards, followed by any lost volumes.
     pub(crate) nodes: Vec<Printed<Node>>,
     pub(crate) links: Links,
     /// Every request that was ever sent.
     pub(crate) requests: Vec<Printed<Request>>,
     pub(crate) clients: Vec<Client>,
-    /// The newest write of each key that somebody was told of.
+    /// The newest write to each key that is known to have taken effect.
     pub(crate) ledger: Records,
-    /// What the second judge knows.
+    /// The client histories, if the scenario checks linearizability.
     pub(crate) histories: Option<Histories>,
-    /// Coordinators, the latest last.
+    /// The running coordinators, oldest first.
     pub(crate) coordinators: Vec<Coordinator>,
     /// The committed ring document.
     pub(crate) document: Printed<RingDocument>,
-    /// Which wish holds.
+    /// The index of the current desired membership.
     pub(crate) wish: usize,
-    /// Losses that people have accepted and no document says yet.
+    /// Losses that the user has accepted but that no ring document records yet.
     pub(crate) accepted: BTreeSet<Server>,
-    /// How many volumes there were after the first ones.
+    /// The number of replacement volumes created.
     pub(crate) n_volumes: usize,
-    /// How many handoffs have been named.
+    /// The number of handoff ids allocated.
     pub(crate) n_ids: u8,
-    /// What may still happen.
+    /// The remaining event budget.
     pub(crate) left: Limits,
-    /// A predicate that does not hold. Nothing happens after that.
+    /// The violated invariant, if any. A state with a violation has no successors.
     pub(crate) violation: Option<Violation>,
 }
 
 impl World {
-    /// The world at its beginning.
+    /// Creates the scenario's initial state.
     pub(crate) fn new(scenario: &Scenario) -> Self {
         let first = Stored { version: FIRST_VERSION, live: true };
         let ledger: Records = scenario.keys.iter().map(|point| (name(*point), first)).collect();
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// The node that has this name now.
+    /// The index of the shard that currently has this name.
     pub(crate) fn by_name(&self, name: &str) -> Option<usize> {
         self.nodes.iter().position(|node| node.decisions.server().name == name)
     }
@@ -138,7 +138,7 @@ impl World {
         HandoffId(u128::from(self.n_ids))
     }
 
-    /// Whether nothing differs but what is counted.
+    /// Whether the states are equal apart from their counters and budgets.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         let print = |world: &Self| {
             let mut hasher = DefaultHasher::new();
@@ -155,7 +155,7 @@ impl World {
         }
     }
 
-    /// Lets a node do something.
+    /// Runs `act` on a shard, and then acknowledges the operations that have become durable.
     pub(crate) fn at<T>(&mut self, index: usize, act: impl FnOnce(&mut Shell<'_>) -> T) -> T {
         let mut node = Node::clone(&self.nodes[index]);
         let (links, committed) = (&mut self.links, &*self.document.value);
@@ -167,7 +167,7 @@ impl World {
         outcome
     }
 
-    /// Clients hear of what is durable at this node.
+    /// Replies to the clients whose operations are durable on the given shard.
     pub(crate) fn acknowledge(&mut self, node: usize) {
         let durable = self.nodes[node].durable;
         for client in 0..self.clients.len() {
@@ -179,7 +179,7 @@ impl World {
         }
     }
 
-    /// Somebody has been told of this write.
+    /// Records in the ledger that a write has taken effect.
     pub(crate) fn note(&mut self, point: Point, found: Option<Stored>) {
         let Some(found) = found else { return };
         let known = self.ledger.entry(name(point)).or_insert(found);
@@ -188,7 +188,7 @@ impl World {
         }
     }
 
-    /// Requests have no order.
+    /// Hashes everything but the shards and counters, ignoring the order of requests.
     fn hash_uncounted(&self, to: &mut impl Hasher) {
         let requests = self.requests.iter();
         requests.fold(0_u64, |sum, one| sum.wrapping_add(one.print)).hash(to);

@@ -1,4 +1,4 @@
-//! What a replica finds on its disk after a crash, and how it catches up from there.
+//! Tests of recovery from the state that a crash leaves on disk.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ fn entry(index: u64, term: u64) -> Entry {
     Entry { index, term, ..Entry::default() }
 }
 
-/// From the leader of term 3 to the first replica, after the entry with this index.
+/// An append from the leader of term 3 to replica 1, with entries that follow `index`.
 fn append(index: u64, log_term: u64, entries: &[Entry], commit: u64) -> Message {
     let (msg_type, entries) = (MessageType::MsgAppend, entries.to_vec().into());
     Message {
@@ -30,8 +30,7 @@ fn append(index: u64, log_term: u64, entries: &[Entry], commit: u64) -> Message 
     }
 }
 
-/// Starts the first replica and has it take a message. Gives what it has applied, and whether it
-/// has lived to the end.
+/// Starts replica 1 and delivers `message`. Returns the applied entries and whether it survived.
 fn live(disk: &Disk, message: Message) -> (Vec<Entry>, bool) {
     let (mut copy, mut applied) = ServerCopy::start(1, disk.open(), NOW).unwrap();
     copy.receive(message, NOW).unwrap();
@@ -64,8 +63,8 @@ fn a_crash_at_any_write_leaves_no_replaced_entry_committed() {
     }
 }
 
-/// The first replica is down, and its log ends with an entry that the others have replaced. Their
-/// leader believes that it has the right one. Gives its disk, and the index of that entry.
+/// Stops replica 1 with a last log entry that the others have replaced, while the new leader
+/// believes that their logs match. Returns the replica's disk and the index of that entry.
 fn with_replaced_entry(group: &mut Group) -> (Disk, u64) {
     let index = group.leader().propose(b"replaced".to_vec()).unwrap().index;
     group.said_by(1);
@@ -87,7 +86,7 @@ fn assert_catches_up(mut group: Group, disk: &Disk) {
     assert_eq!(group.applied[&1], group.applied[&2]);
 }
 
-/// As earlier releases could leave it. Restarted by these, it also acknowledged that index.
+/// Earlier releases could leave this state, and acknowledged that index after a restart.
 #[test]
 fn a_replica_recovers_from_a_commit_index_that_covers_a_replaced_entry() {
     let mut group = Group::of_three();
@@ -104,7 +103,7 @@ fn a_replica_recovers_from_a_power_cut_that_brings_back_a_replaced_entry() {
 }
 
 #[test]
-fn a_replica_whose_tables_hold_a_replaced_entry_does_not_go_on() {
+fn a_replica_whose_snapshot_holds_a_replaced_entry_stops() {
     let mut group = Group::of_three();
     let (disk, index) = with_replaced_entry(&mut group);
     disk.write_tables(0, index, group.leader().members());
@@ -129,7 +128,7 @@ fn a_replica_has_not_caught_up_while_it_lacks_what_the_leader_has_committed() {
 }
 
 #[test]
-fn a_sole_voter_says_nothing_before_its_term_is_on_disk() {
+fn a_sole_voter_sends_nothing_before_its_term_is_on_disk() {
     let mut group = Group::new();
     group.settle(&[1, 2]);
     let disk = group.kill(1);

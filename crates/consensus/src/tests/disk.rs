@@ -1,5 +1,5 @@
-//! The disk of a copy in memory. It outlives the process, which can die before any single write or
-//! sync, and a power cut takes what was not synced.
+//! An in-memory disk for a replica. It outlives the process, which can crash before any write or
+//! sync. A power cut discards unsynced writes.
 
 use std::cell::RefCell;
 use std::io;
@@ -11,7 +11,7 @@ use raft::{Error, GetEntriesContext, RaftState, Result, Storage, StorageError};
 
 use crate::{CopyId, LastEntry, Log};
 
-/// A handle on it; clones are the same disk.
+/// A handle to a disk. Clones share the same contents.
 #[derive(Clone)]
 pub(super) struct Disk(Rc<RefCell<Files>>);
 
@@ -19,15 +19,15 @@ pub(super) struct Disk(Rc<RefCell<Files>>);
 struct Files {
     /// Whether appends return before they are synced.
     is_everysec: bool,
-    /// So many more writes and syncs succeed.
+    /// How many more writes and syncs succeed.
     crashes_after: Option<u32>,
     /// Always durable.
     tables: Snapshot,
-    /// The entry before the first one of the log.
+    /// The entry that precedes the first log entry.
     before: LastEntry,
     /// What the process reads.
     cached: Content,
-    /// What outlives a power cut.
+    /// What survives a power cut.
     durable: Content,
     /// The appends since the last sync.
     unsynced: Vec<Entry>,
@@ -47,7 +47,7 @@ impl Content {
 }
 
 impl Files {
-    /// Comes before each write and each sync.
+    /// Fails if the process should crash here. Called before each write and each sync.
     fn step(&mut self) -> io::Result<()> {
         if let Some(n_left) = &mut self.crashes_after {
             *n_left = n_left.checked_sub(1).ok_or(io::ErrorKind::Interrupted)?;
@@ -77,7 +77,7 @@ impl Files {
 }
 
 impl Disk {
-    /// With the first members of the group.
+    /// Creates a disk with the group's initial voters.
     pub(super) fn new(group: &[CopyId]) -> Self {
         let mut files = Files::default();
         files.tables.mut_metadata().mut_conf_state().voters = group.to_vec();
@@ -89,12 +89,12 @@ impl Disk {
         self
     }
 
-    /// So many more writes and syncs succeed, and none after them; `None` for all.
+    /// Fails every write and sync after the next `n_steps`. `None` disables the fault.
     pub(super) fn crash_after(&self, n_steps: Option<u32>) {
         self.0.borrow_mut().crashes_after = n_steps;
     }
 
-    /// For a new process, which syncs what it finds.
+    /// Opens the disk for a new process, which syncs everything that it finds.
     pub(super) fn open(&self) -> Self {
         let files = &mut *self.0.borrow_mut();
         files.sync_log();
@@ -102,7 +102,7 @@ impl Disk {
         self.clone()
     }
 
-    /// Of the unsynced writes, the vote may stay, and the entries up to somewhere.
+    /// Discards unsynced writes, except possibly the hard state and a prefix of the entries.
     pub(super) fn cut_power(&self, random: &mut Random) {
         let files = &mut *self.0.borrow_mut();
         let n_kept = random.below(files.unsynced.len() as u32 + 1);
@@ -114,7 +114,7 @@ impl Disk {
         files.cached = files.durable.clone();
     }
 
-    /// The term and vote, and the last index, that would outlive a power cut.
+    /// The hard state and last index that would survive a power cut.
     pub(super) fn durable(&self) -> (HardState, u64) {
         let files = self.0.borrow();
         (files.durable.state.clone(), files.last_of(&files.durable).1)
@@ -125,12 +125,12 @@ impl Disk {
         files.last_of(&files.cached)
     }
 
-    /// The value of the register in the tables.
+    /// The register's value in the snapshot.
     pub(super) fn value(&self) -> u64 {
         self.0.borrow().tables.data[..].try_into().map(u64::from_be_bytes).unwrap_or_default()
     }
 
-    /// Writes tables with what was applied up to this entry.
+    /// Takes a snapshot of the state applied up to index `applied`.
     pub(super) fn write_tables(&self, value: u64, applied: u64, members: ConfState) {
         let term = self.term(applied).unwrap();
         let files = &mut *self.0.borrow_mut();
@@ -141,7 +141,7 @@ impl Disk {
         about.set_conf_state(members);
     }
 
-    /// Drops the entries that the tables hold.
+    /// Drops the entries that the snapshot covers.
     pub(super) fn compact(&self) {
         let files = &mut *self.0.borrow_mut();
         let about = files.tables.get_metadata();
@@ -197,7 +197,7 @@ impl Log for Disk {
 
     fn install(&mut self, tables: &Snapshot) -> io::Result<()> {
         let (files, about) = (&mut *self.0.borrow_mut(), tables.get_metadata());
-        assert!(about.term <= files.durable.state.term, "tables are on disk before their term");
+        assert!(about.term <= files.durable.state.term, "a snapshot is on disk before its term");
         files.step()?;
         (files.tables, files.before) = (tables.clone(), (about.term, about.index));
         (files.cached.log, files.durable.log, files.unsynced) = Default::default();

@@ -1,4 +1,4 @@
-//! Everything that goes wrong in a world.
+//! Fault injection for the simulation.
 
 use judge::random::Random;
 use raft::eraftpb::{Message, MessageType};
@@ -20,15 +20,15 @@ enum Fault {
     Move,
 }
 
-/// What a world is like. Each has only some kinds of faults, so that these meet each other often.
+/// The parameters of one run. Each run enables only some faults, so that they often coincide.
 pub(super) struct Profile {
     faults: Vec<Fault>,
     pub(super) is_everysec: bool,
-    /// One in so many operations is a write. Without writes, a replica that was cut off can win.
+    /// Operations per write. Without writes, a replica that was isolated can win an election.
     pub(super) n_operations_per_write: u32,
-    /// Whether elections go wrong more often than not.
+    /// Whether most elections are disrupted.
     has_contested_elections: bool,
-    /// Whether crashes seek out the writes of votes, snapshots and conflicting entries.
+    /// Whether crashes target the writes of votes, snapshots and conflicting entries.
     has_aimed_crashes: bool,
 }
 
@@ -68,7 +68,7 @@ impl World {
         let lasts = self.duration();
         match *self.random.one_of(&self.profile.faults) {
             Fault::Crash => self.crash(host),
-            // With `everysec` that may lose acknowledged writes.
+            // Under `everysec`, a power cut on all hosts may lose acknowledged writes.
             Fault::PowerCutOfAll if self.profile.is_everysec => self.crash(host),
             Fault::PowerCutOfAll => (0..N_HOSTS).for_each(|host| self.cut_power(host)),
             Fault::Pause => self.hosts[host].stands_until = (self.now + lasts).min(FAULTS_END),
@@ -86,14 +86,14 @@ impl World {
             Fault::LostDisk => {}
             Fault::HandOver => {
                 self.hand_over(host, any);
-                // It may hear nothing of what comes of that.
+                // The old leader may never see the outcome of the transfer.
                 self.fail_links(lasts, |from, to| from == host || to == host);
             }
             Fault::Move => self.move_group(),
         }
     }
 
-    /// Half of all faults end about when the other replicas react.
+    /// Picks a fault duration. Half of all faults end close to the election timeout.
     fn duration(&mut self) -> u64 {
         let (least, spread) = *self.random.one_of(&[(0, 4_000 * MS), (1_000 * MS, 800 * MS)]);
         least + self.random.next() % spread
@@ -108,8 +108,7 @@ impl World {
         }
     }
 
-    /// The moment at which a candidate asks for votes is a good one for the network to fail it, and
-    /// for a paused leader to come back.
+    /// Sometimes disrupts a candidate's links and resumes paused hosts just as it requests votes.
     pub(super) fn disturb_election(&mut self, host: usize, messages: &[Message]) {
         let asks = messages.iter().any(|it| it.msg_type == MessageType::MsgRequestVote);
         if asks && self.profile.has_contested_elections && !self.random.once_in(3) {
@@ -119,7 +118,7 @@ impl World {
         }
     }
 
-    /// Perhaps has the process die in the write that it is about to make, or in one soon after.
+    /// Sometimes schedules a crash during the host's next few disk operations.
     pub(super) fn disturb_write(&mut self, host: usize) {
         let is_aimed = self.profile.has_aimed_crashes && self.hosts[host].has_unusual_write();
         if self.now >= FAULTS_END {
@@ -129,7 +128,7 @@ impl World {
         }
     }
 
-    /// The process dies, or its machine does.
+    /// Kills the process or cuts the host's power.
     pub(super) fn crash(&mut self, host: usize) {
         if self.random.once_in(2) && (!self.profile.is_everysec || self.can_lose_data()) {
             self.cut_power(host);
@@ -143,19 +142,19 @@ impl World {
         self.hosts[host].disk.cut_power(&mut self.random);
         if self.profile.is_everysec {
             self.hosts[host].may_have_forgotten = true;
-            // Only then is it relied on that no connection outlives a reboot.
+            // Only `everysec` relies on connections not surviving a reboot.
             self.drop_messages_of(self.hosts[host].id);
         }
     }
 
-    /// It is there again after a while, or much sooner.
+    /// Kills the process and schedules its restart, half of the time after a very short delay.
     pub(super) fn kill(&mut self, host: usize) {
         self.stop(host);
         let (lasts, is_quick) = (self.duration(), self.random.once_in(2));
         self.plan(if is_quick { lasts / 50 } else { lasts }, Event::Start(host));
     }
 
-    /// Whether one replica can lose what it has: the others are a quorum, and know it.
+    /// Whether one replica can safely lose data: the others form a quorum and agree on the voters.
     fn can_lose_data(&self) -> bool {
         let ids = self.wanted_ids();
         !self.may_have_one_replica()
@@ -167,7 +166,7 @@ impl World {
         !self.profile.is_everysec && !self.profile.faults.contains(&Fault::LostDisk)
     }
 
-    /// The replicas are to be on other hosts. Those that are removed go on running.
+    /// Chooses new hosts for the group. Removed replicas keep running.
     fn move_group(&mut self) {
         let is_one = self.may_have_one_replica() && self.random.once_in(3);
         self.wanted = (0..N_HOSTS).collect();

@@ -1,4 +1,4 @@
-//! Copies that reach each other at once, for tests that need no chance.
+//! A replica group with instant message delivery, for deterministic tests.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,19 +6,18 @@ use std::time::Duration;
 use super::disk::Disk;
 use crate::{CopyId, Entry, LogFault, Message, ServerCopy, TICK};
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct Group {
     pub(super) copies: BTreeMap<CopyId, ServerCopy<Disk>>,
     pub(super) now: Duration,
-    /// Why copies could not take messages.
+    /// The errors that replicas returned for incoming messages.
     pub(super) faults: Vec<LogFault>,
-    /// What each has applied since its start.
+    /// The entries that each replica has applied since it started.
     pub(super) applied: BTreeMap<CopyId, Vec<Entry>>,
 }
 
 impl Group {
-    /// Of one copy, which leads.
+    /// Creates a group with one replica, the leader.
     pub(super) fn new() -> Self {
         let mut group = Self::default();
         group.start(1);
@@ -27,7 +26,7 @@ impl Group {
         group
     }
 
-    /// Of three copies, of which the first leads.
+    /// Creates a group of three replicas, led by replica 1.
     pub(super) fn of_three() -> Self {
         let mut group = Self::new();
         group.start(2);
@@ -47,7 +46,7 @@ impl Group {
         self.applied.insert(id, committed);
     }
 
-    /// Ends the process of a copy, and gives its disk.
+    /// Kills a replica and returns its disk.
     pub(super) fn kill(&mut self, id: CopyId) -> Disk {
         self.copies.remove(&id).unwrap().log().clone()
     }
@@ -69,7 +68,7 @@ impl Group {
         }
     }
 
-    /// Delivers what they have to say; whether that was anything.
+    /// Delivers one round of messages, and returns whether there were any.
     pub(super) fn talk(&mut self) -> bool {
         let ids: Vec<_> = self.copies.keys().copied().collect();
         let messages: Vec<_> = ids.into_iter().flat_map(|id| self.said_by(id)).collect();
@@ -78,7 +77,7 @@ impl Group {
         any
     }
 
-    /// What a copy has to say.
+    /// Completes a replica's pending writes and returns its outgoing messages.
     pub(super) fn said_by(&mut self, id: CopyId) -> Vec<Message> {
         let (copy, mut messages) = (self.copies.get_mut(&id).unwrap(), Vec::new());
         while let Some((writing, sent)) = copy.begin_write() {
@@ -98,7 +97,7 @@ impl Group {
         }
     }
 
-    /// Has it consist of these.
+    /// Drives the membership towards these replicas.
     pub(super) fn settle(&mut self, copies: &[CopyId]) {
         for _ in 0..20 {
             self.leader().settle(copies);

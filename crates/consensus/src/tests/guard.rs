@@ -1,4 +1,4 @@
-//! Messages that the library must not be given as they are.
+//! Tests of messages that must not reach raft-rs unchanged.
 
 use raft::eraftpb::MessageType::{MsgAppend, MsgAppendResponse, MsgRequestVote, MsgSnapshot};
 
@@ -6,7 +6,7 @@ use super::group::Group;
 use crate::guard::MAX_NUMBER;
 use crate::{ConfState, Entry, Message};
 
-/// From the leader to the second replica.
+/// A snapshot message from the leader to replica 2.
 fn snapshot(term: u64, entry_term: u64, members: ConfState) -> Message {
     let mut message = Message { msg_type: MsgSnapshot, from: 1, to: 2, term, ..Message::default() };
     let about = message.mut_snapshot().mut_metadata();
@@ -16,7 +16,7 @@ fn snapshot(term: u64, entry_term: u64, members: ConfState) -> Message {
 }
 
 #[test]
-fn impossible_messages_are_ignored() {
+fn invalid_messages_are_ignored() {
     let mut group = Group::of_three();
     group.pass(5);
     let (term, last) = (group.leader().term(), group.leader().applied());
@@ -73,7 +73,7 @@ fn a_late_rejection_does_not_stall_a_follower() {
     };
     group.leader().propose(b"entry".to_vec()).unwrap();
     group.deliver(vec![rejection(last + 1), rejection(last)]);
-    // What the leader has sent so far is lost.
+    // Drop everything that the leader has sent so far.
     group.said_by(1);
     group.pass(20);
     assert_eq!(group.copies[&2].applied(), last + 1);

@@ -1,5 +1,5 @@
-//! A host with one copy and the register that it keeps. Its clock runs by itself, it may stand
-//! still, and what it has in memory goes with its process.
+//! A simulated host that runs one replica of a register. Its clock drifts, it can be paused, and
+//! its memory is lost when its process stops.
 
 use std::io;
 use std::time::Duration;
@@ -10,38 +10,38 @@ use raft::eraftpb::{Entry, EntryType, Message};
 use super::disk::Disk;
 use crate::{CopyId, LogFault, Proposed, ServerCopy, StartError, Writing};
 
-/// That of the slowest clock, in millionths.
+/// The rate of the slowest clock, in millionths of real time.
 pub(super) const MIN_CLOCK_RATE: u64 = 950_000;
 
-/// The number of an operation in the history.
+/// The index of an operation in the history.
 pub(super) type Asked = usize;
 
-/// What came of an operation.
+/// The result of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// A write is committed, or a read found this value.
+    /// The write was committed, or the read returned this value.
     Done(u64),
-    /// A write has lost its place to another one, for ever.
+    /// The write was overwritten by another leader's entry and will never commit.
     Refused,
-    /// This host does not lead any more, and knows no more.
+    /// The host lost leadership or stopped, so the outcome is unknown.
     Unknown,
 }
 
 pub(super) type Answers = Vec<(Asked, Answer)>;
 
 pub(super) struct Host {
-    /// That of its disk.
+    /// The replica id that belongs to the disk.
     pub(super) id: CopyId,
     pub(super) disk: Disk,
-    /// Of what clocks of others count, a millionth each.
+    /// In millionths of real time.
     clock_rate: u64,
-    /// `None` while it is down.
+    /// `None` while the host is down.
     pub(super) process: Option<Process>,
-    /// How often it was started.
+    /// How many times the process has started.
     pub(super) life: u32,
-    /// It does nothing until then, whoever waits.
+    /// The host is paused until this time.
     pub(super) stands_until: u64,
-    /// Since a power cut with `everysec`, until it has caught up.
+    /// Set from a power cut under `everysec` until the replica has caught up.
     pub(super) may_have_forgotten: bool,
 }
 
@@ -49,7 +49,7 @@ pub(super) struct Process {
     pub(super) copy: ServerCopy<Disk>,
     writing: Option<Writing>,
     pub(super) inbox: Vec<Message>,
-    /// What it has applied since the world last looked.
+    /// Applied entries that have not yet been checked against the invariants.
     pub(super) applied: Vec<Entry>,
     value: u64,
     writes: Vec<(Proposed, Asked)>,
@@ -58,7 +58,7 @@ pub(super) struct Process {
 
 impl Host {
     pub(super) fn new(id: CopyId, disk: Disk, random: &mut Random) -> Self {
-        // Up to a tenth apart.
+        // Clock rates differ by up to 10%.
         let clock_rate = MIN_CLOCK_RATE + u64::from(random.below(100_001));
         Self {
             id,
@@ -75,7 +75,7 @@ impl Host {
         Duration::from_micros(now * self.clock_rate / 1_000_000)
     }
 
-    /// Fails where the process dies in one of its first writes.
+    /// Starts the process. Fails if it crashes during one of its startup writes.
     pub(super) fn start(&mut self, now: u64) -> io::Result<()> {
         let (copy, committed) = match ServerCopy::start(self.id, self.disk.open(), self.clock(now))
         {
@@ -91,7 +91,7 @@ impl Host {
         Ok(())
     }
 
-    /// Ends the process. Gives what nobody will answer.
+    /// Stops the process and returns the operations that were in flight.
     pub(super) fn stop(&mut self) -> Vec<Asked> {
         self.disk.crash_after(None);
         let Some(process) = self.process.take() else { return Vec::new() };
@@ -99,22 +99,22 @@ impl Host {
         writes.chain(process.reads.into_iter().map(|(_, asked)| asked)).collect()
     }
 
-    /// Its process, unless that is down, stands still or waits for the disk.
+    /// Returns the process, unless it is down, paused or blocked on the disk.
     pub(super) fn free(&mut self, now: u64) -> Option<&mut Process> {
         self.process.as_mut().filter(|process| self.stands_until <= now && !process.is_writing())
     }
 
-    /// Its replica, if that thinks that it leads.
+    /// Returns the replica if it considers itself the leader.
     pub(super) fn leader(&self) -> Option<&ServerCopy<Disk>> {
         self.process.as_ref().map(|process| &process.copy).filter(|copy| copy.leads())
     }
 
-    /// Whether it runs, and knows exactly these voters, given in order.
+    /// Whether the replica is running and has exactly these voters. `ids` must be sorted.
     pub(super) fn has_voters(&self, ids: &[CopyId]) -> bool {
         self.process.as_ref().is_some_and(|process| process.copy.voters() == ids)
     }
 
-    /// Whether it is about to write more than plain entries at the end of its log.
+    /// Whether the pending write does more than append normal entries to the end of the log.
     pub(super) fn has_unusual_write(&self) -> bool {
         let writing = self.process.as_ref().and_then(|process| process.writing.as_ref());
         writing.is_some_and(|Writing { write, .. }| {
@@ -131,12 +131,12 @@ impl Process {
         self.writing.is_some()
     }
 
-    /// Whether what it writes are the tables of another copy.
+    /// Whether the pending write installs a snapshot.
     pub(super) fn is_filled(&self) -> bool {
         self.writing.as_ref().is_some_and(|writing| writing.write.tables.is_some())
     }
 
-    /// Takes what came meanwhile, and notes the time. The group is to consist of the `wanted`.
+    /// Processes queued messages, ticks, and drives the membership towards the desired replicas.
     pub(super) fn wake(&mut self, now: Duration, wanted: &[CopyId]) -> Result<(), LogFault> {
         for message in std::mem::take(&mut self.inbox) {
             self.copy.receive(message, now)?;
@@ -156,7 +156,7 @@ impl Process {
         Ok(())
     }
 
-    /// Whether it is taken.
+    /// Proposes a write, and returns whether the proposal was accepted.
     pub(super) fn write(&mut self, value: u64, asked: Asked) -> bool {
         let proposed = self.copy.propose(value.to_be_bytes().to_vec());
         self.writes.extend(proposed.map(|proposed| (proposed, asked)));
@@ -178,14 +178,14 @@ impl Process {
         disk.write_tables(self.value, self.copy.applied(), self.copy.members());
     }
 
-    /// Begins to write, if there is anything. Gives what is sent at once.
+    /// Starts the next write, if any, and returns the messages to send immediately.
     pub(super) fn begin_write(&mut self, now: Duration) -> Vec<Message> {
         let (writing, messages) = self.copy.begin_write().unzip();
         self.writing = writing.or(self.writing.take());
         self.copy.pace(messages.unwrap_or_default(), now)
     }
 
-    /// The disk does its work, unless the process dies. After tables it has to start again.
+    /// Completes the write, unless the process crashes. A snapshot requires a restart afterwards.
     pub(super) fn end_write(&mut self, now: Duration) -> io::Result<(Vec<Message>, Answers)> {
         let (writing, mut answers) = (self.writing.take().unwrap(), Vec::new());
         if writing.write.tables.is_some() {
@@ -213,7 +213,7 @@ impl Process {
         self.applied.push(entry);
     }
 
-    /// What can be answered by now without a write.
+    /// Returns the results that are available without a disk write.
     pub(super) fn answer(&mut self, now: Duration) -> Answers {
         if !self.copy.leads() {
             let writes = self.writes.drain(..).map(|(_, asked)| asked);

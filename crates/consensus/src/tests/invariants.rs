@@ -1,5 +1,5 @@
-//! What has to hold at every moment. These checks find a fault where it arises, also in the many
-//! runs in which no client happens to see it.
+//! Invariants checked at every step of the simulation. They catch a bug where it occurs, even in
+//! the many runs in which no client observes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,20 +10,20 @@ use super::host::{Host, MIN_CLOCK_RATE};
 use crate::timing::LEASE;
 use crate::{CopyId, Log as _, decode_message, encode_message};
 
-/// In microseconds, by the slowest clock.
+/// The lease duration on the slowest clock, in microseconds of real time.
 const MAX_LEASE: u64 = LEASE.as_micros() as u64 * 1_000_000 / MIN_CLOCK_RATE;
 
 #[derive(Default)]
 pub(super) struct Invariants {
-    /// By term.
+    /// The leader of each term.
     leaders: BTreeMap<u64, CopyId>,
-    /// What any replica has applied, by index.
+    /// Every entry that any replica has applied, by index.
     applied: BTreeMap<u64, Entry>,
-    /// When a leader first asked to be confirmed, by term and question.
+    /// When each ReadIndex request was first sent, by term and context.
     questions: BTreeMap<(u64, Bytes), u64>,
-    /// Until when a lease may rest on the answers of a replica.
+    /// Until when a lease may depend on each replica's responses.
     confirmed_until: BTreeMap<CopyId, u64>,
-    /// The terms whose leader has told another replica to take over.
+    /// The terms whose leader has started a leadership transfer.
     handovers: BTreeSet<u64>,
 }
 
@@ -32,7 +32,7 @@ impl Invariants {
         self.applied.last_key_value().map_or(0, |(index, _)| *index)
     }
 
-    /// All replicas apply the same entries.
+    /// Checks that all replicas apply the same entries.
     pub(super) fn check_applied(&mut self, entries: Vec<Entry>) {
         for entry in entries {
             let first = self.applied.entry(entry.index).or_insert_with(|| entry.clone());
@@ -40,8 +40,8 @@ impl Invariants {
         }
     }
 
-    /// A replica does not vote while a lease may rest on its answer. Whether the leader still uses
-    /// that lease depends on what it happens to hear.
+    /// Checks that a replica does not vote while a lease may depend on its response, whether or not
+    /// that response reached the leader.
     pub(super) fn check_promise(&mut self, message: &Message, now: u64) {
         let question = (message.term, message.context.clone());
         match message.msg_type {
@@ -62,7 +62,7 @@ impl Invariants {
         }
     }
 
-    /// A term has one leader at most, which is a voter. No lease outlasts the next election.
+    /// Checks that each term has at most one leader, a voter, and no lease outlasts an election.
     pub(super) fn check_leaders(&mut self, hosts: &[Host], now: u64) {
         let leaders = || hosts.iter().filter_map(|host| Some((host, host.leader()?)));
         for (host, copy) in leaders() {
@@ -81,7 +81,7 @@ impl Invariants {
     }
 }
 
-/// A replica that has just started goes by members whose quorums overlap with those of its log.
+/// Checks that a restarted replica uses a membership whose quorums overlap the latest in its log.
 pub(super) fn check_started(host: &Host) {
     let applied = host.process.as_ref().map(|process| process.copy.applied());
     let changes = host.disk.membership_changes().into_iter();
@@ -89,7 +89,7 @@ pub(super) fn check_started(host: &Host) {
     assert!(n_unapplied <= 1, "a replica starts {n_unapplied} membership changes behind");
 }
 
-/// A replica says nothing that a power cut could make untrue, save for what `everysec` allows.
+/// Checks that a power cut could not invalidate a sent message, except as `everysec` allows.
 pub(super) fn check_sent(message: &Message, sender: &Host, is_everysec: bool) {
     assert_eq!(decode_message(encode_message(message).into()).as_ref(), Ok(message));
     let (state, last_index) = sender.disk.durable();
@@ -101,5 +101,5 @@ pub(super) fn check_sent(message: &Message, sender: &Host, is_everysec: bool) {
         MessageType::MsgAppendResponse => is_everysec || message.index <= last_index,
         _ => true,
     };
-    assert!(is_on_disk, "a message is sent before what it says is on disk: {message:?}");
+    assert!(is_on_disk, "a message was sent before its state was on disk: {message:?}");
 }

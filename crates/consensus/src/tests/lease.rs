@@ -1,11 +1,11 @@
-//! For how long a leader answers by itself.
+//! Tests of the leader lease.
 
 use std::time::Duration;
 
 use super::group::Group;
 
 #[test]
-fn a_lease_counts_from_the_question_however_late_the_answers_are() {
+fn a_lease_starts_at_the_request_even_if_responses_are_late() {
     let mut group = Group::of_three();
     let asked = group.now;
     group.leader().confirm(asked);
@@ -17,12 +17,12 @@ fn a_lease_counts_from_the_question_however_late_the_answers_are() {
     group.said_by(1);
     let now = group.now;
     let leader = group.leader();
-    assert!(leader.may_answer(asked, now), "what was asked before the question");
-    assert!(!leader.may_answer(now, now), "another one may lead by now");
+    assert!(leader.may_answer(asked, now), "the read arrived before the request was sent");
+    assert!(!leader.may_answer(now, now), "another replica may be the leader by now");
 }
 
 #[test]
-fn a_leader_that_hands_over_has_no_lease() {
+fn a_leadership_transfer_revokes_the_lease() {
     let mut group = Group::of_three();
     group.pass(5);
     let now = group.now;
@@ -35,7 +35,7 @@ fn a_leader_that_hands_over_has_no_lease() {
 }
 
 #[test]
-fn a_stall_of_all_copies_ends_the_lease_and_not_the_leadership() {
+fn pausing_all_replicas_expires_the_lease_but_keeps_the_leader() {
     let mut group = Group::of_three();
     group.now += Duration::from_secs(5);
     let (now, term) = (group.now, group.leader().term());
@@ -46,7 +46,7 @@ fn a_stall_of_all_copies_ends_the_lease_and_not_the_leadership() {
 }
 
 #[test]
-fn a_handover_that_has_timed_out_may_still_happen_so_the_lease_does_not_return() {
+fn the_lease_stays_revoked_after_a_leadership_transfer_times_out() {
     let mut group = Group::of_three();
     group.pass(5);
     group.leader().hand_over(2);

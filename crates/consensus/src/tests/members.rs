@@ -1,14 +1,14 @@
-//! Groups that grow, and get a new copy in the place of a lost one.
+//! Tests of membership changes: growing a group and replacing a lost replica.
 
 use super::group::Group;
 use crate::{Log as _, LogFault, ServerCopy};
 
 #[test]
-fn one_copy_becomes_three_and_a_lost_one_is_replaced() {
+fn one_replica_grows_to_three_and_a_lost_replica_is_replaced() {
     let mut group = Group::of_three();
     let follower = group.copies.get_mut(&2).unwrap();
     assert!(!follower.leads() && follower.propose(b"entry".to_vec()).is_none());
-    assert!(follower.begin_write().is_none(), "it says nothing to the leader");
+    assert!(follower.begin_write().is_none(), "the proposal must not be forwarded");
     group.copies.remove(&1);
     group.pass(100);
     group.start(4);
@@ -20,9 +20,9 @@ fn one_copy_becomes_three_and_a_lost_one_is_replaced() {
 }
 
 #[test]
-fn a_copy_that_has_not_everything_does_not_count() {
+fn a_learner_is_not_promoted_until_it_has_caught_up() {
     let mut group = Group::new();
-    // Nobody reaches it.
+    // Replica 2 is not running yet.
     group.settle(&[1, 2]);
     assert_eq!(group.voters(), [1]);
     assert!(group.leader().propose(b"entry".to_vec()).is_some());
@@ -32,7 +32,7 @@ fn a_copy_that_has_not_everything_does_not_count() {
 }
 
 #[test]
-fn a_copy_that_lost_its_disk_notices_and_does_not_go_on() {
+fn a_replica_that_lost_its_disk_reports_a_log_fault() {
     let mut group = Group::new();
     group.start(2);
     group.settle(&[1, 2]);
@@ -43,7 +43,7 @@ fn a_copy_that_lost_its_disk_notices_and_does_not_go_on() {
 }
 
 #[test]
-fn no_group_of_two_is_on_the_way_to_three() {
+fn growing_to_three_voters_never_passes_through_two() {
     let mut group = Group::new();
     group.start(2);
     group.settle(&[1, 2, 3]);
@@ -51,7 +51,7 @@ fn no_group_of_two_is_on_the_way_to_three() {
 }
 
 #[test]
-fn voters_stay_while_a_copy_that_is_wanted_is_away() {
+fn voters_are_unchanged_while_a_desired_replica_is_unreachable() {
     let mut group = Group::of_three();
     let away = group.copies.remove(&2).unwrap();
     group.start(4);
@@ -93,9 +93,9 @@ fn a_leader_that_inherits_its_own_removal_has_no_lease_and_steps_down() {
 fn a_replica_starts_at_most_one_membership_change_behind_its_log() {
     let mut group = Group::of_three();
     let mut disk = group.kill(1);
-    // As after a crash between the entries and the commit index.
+    // Simulate a crash between writing the entries and writing the commit index.
     disk.store_commit(0).unwrap();
     let (copy, _) = ServerCopy::start(1, disk, group.now).unwrap();
-    assert!(!copy.leads(), "it takes itself for the only voter");
+    assert!(!copy.leads(), "the replica must not consider itself the sole voter");
     assert_eq!((copy.members().voters.len(), copy.members().voters_outgoing), (3, vec![1]));
 }

@@ -1,4 +1,4 @@
-//! What becomes of messages between hosts. Each direction of each link fails by itself.
+//! The simulated network. Each direction of each link fails independently.
 
 use std::collections::BTreeMap;
 
@@ -6,20 +6,20 @@ use judge::random::Random;
 
 use super::world::{FAULTS_END, MS};
 
-/// What is wrong with one direction of a link.
+/// A failure of one direction of a link.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Outage {
-    /// Nothing arrives.
+    /// All messages are dropped.
     Cut,
-    /// Everything arrives when the outage ends, at once and in order.
+    /// Messages are delivered together and in order when the outage ends.
     Stalled,
-    /// Each message is late by a time of its own, and many arrive twice.
+    /// Messages are delayed at random, and many are duplicated.
     Erratic,
 }
 
 #[derive(Default)]
 pub(super) struct Network {
-    /// By sender and receiver, with their ends.
+    /// Each outage and its end time, by sender and receiver.
     outages: BTreeMap<(usize, usize), (Outage, u64)>,
 }
 
@@ -28,7 +28,7 @@ impl Network {
         self.outages.insert((from, to), (outage, until.min(FAULTS_END)));
     }
 
-    /// After how long a message arrives that is sent now: never, once or twice.
+    /// Returns one delay per delivery of a message sent now: none if lost, several if duplicated.
     pub(super) fn delays(&self, link: (usize, usize), now: u64, random: &mut Random) -> Vec<u64> {
         let (n_arrivals, latest) = match self.outages.get(&link).filter(|(_, end)| now < *end) {
             Some((Outage::Cut, _)) => return Vec::new(),

@@ -1,4 +1,4 @@
-//! When the copy that commits do not need gets its entries.
+//! Tests of batching appends to the slower follower.
 
 use raft::Storage as _;
 
@@ -7,21 +7,21 @@ use crate::CopyId;
 use crate::pacing::{MAX_HELD, MAX_HELD_BYTES};
 use crate::timing::{HEDGE, PACE};
 
-/// Of three copies, in which the second is the quickest and the third has just got an entry.
+/// A group of three in which replica 2 is the fastest and replica 3 has just received an entry.
 fn busy_group() -> Group {
     let mut group = Group::of_three();
     group.pass(2);
-    assert_eq!(write(&mut group, 1), [(2, 1), (3, 1)], "after a pause nothing waits");
+    assert_eq!(write(&mut group, 1), [(2, 1), (3, 1)], "an idle group sends entries at once");
     group
 }
 
-/// Has the leader propose an entry of so many bytes; see [`exchange`].
+/// Proposes an entry of `n_bytes` bytes and returns the result of [`exchange`].
 fn write(group: &mut Group, n_bytes: usize) -> Vec<(CopyId, usize)> {
     group.leader().propose(vec![1; n_bytes]).unwrap();
     exchange(group)
 }
 
-/// Who gets how many entries from the leader now. All who are there answer.
+/// Delivers all messages. Returns the recipient and entry count of those that the leader had ready.
 fn exchange(group: &mut Group) -> Vec<(CopyId, usize)> {
     let messages = group.said_by(1);
     let mut sent: Vec<_> = messages.iter().map(|it| (it.to, it.entries.len())).collect();
@@ -37,7 +37,7 @@ fn n_uncommitted(group: &mut Group) -> u64 {
 }
 
 #[test]
-fn one_copy_gets_each_entry_at_once_and_the_other_many_together() {
+fn one_follower_gets_each_entry_at_once_and_the_other_gets_batches() {
     let mut group = busy_group();
     for _ in 0..5 {
         assert_eq!((write(&mut group, 1), n_uncommitted(&mut group)), (vec![(2, 1)], 0));
@@ -52,7 +52,7 @@ fn one_copy_gets_each_entry_at_once_and_the_other_many_together() {
 }
 
 #[test]
-fn a_silent_copy_delays_one_commit_and_then_the_other_takes_its_place() {
+fn an_unresponsive_follower_delays_only_one_commit() {
     let mut group = busy_group();
     write(&mut group, 1);
     group.copies.remove(&2);
@@ -68,7 +68,7 @@ fn a_silent_copy_delays_one_commit_and_then_the_other_takes_its_place() {
 }
 
 #[test]
-fn only_so_much_is_held() {
+fn batches_are_limited_in_entries_and_bytes() {
     let mut group = busy_group();
     for _ in 0..3 {
         (1..MAX_HELD).for_each(|_| assert_eq!(write(&mut group, 1), [(2, 1)]));
@@ -79,7 +79,7 @@ fn only_so_much_is_held() {
 }
 
 #[test]
-fn a_successor_gets_what_was_held_at_once() {
+fn a_transfer_target_gets_held_entries_at_once() {
     let mut group = busy_group();
     write(&mut group, 1);
     group.leader().hand_over(3);
@@ -88,7 +88,7 @@ fn a_successor_gets_what_was_held_at_once() {
 }
 
 #[test]
-fn nothing_is_held_while_the_members_change() {
+fn nothing_is_held_during_a_membership_change() {
     let mut group = busy_group();
     group.start(4);
     group.leader().prepare(&[1, 2, 3, 4]);

@@ -1,4 +1,4 @@
-//! Why leaders resign, who follows them, and what becomes of what they had begun.
+//! Tests of leadership transfers, elections, and the proposals of a deposed leader.
 
 use super::group::Group;
 use crate::timing::CALM;
@@ -7,7 +7,7 @@ use crate::{
     successor,
 };
 
-/// Copies 2 and 3 as the leader sees them, with what they say of themselves.
+/// Replicas 2 and 3 as seen by the leader, each with the given fitness.
 fn others(group: &mut Group, fitness: [Fitness; 2]) -> Vec<(Follower, Fitness)> {
     let now = group.now;
     group.leader().followers(now).into_iter().zip(fitness).collect()
@@ -22,7 +22,7 @@ const fn with(trouble: Trouble, rank: usize) -> Fitness {
 }
 
 #[test]
-fn a_leader_in_trouble_resigns_where_others_are_better_off() {
+fn an_unhealthy_leader_transfers_leadership_to_a_healthier_replica() {
     use Trouble::{DiskFull, DiskHangs, Stopping, Unreadable};
     let mut group = Group::of_three();
     let two = others(&mut group, [well(1), well(2)]);
@@ -45,7 +45,7 @@ fn a_leader_in_trouble_resigns_where_others_are_better_off() {
 }
 
 #[test]
-fn the_preferred_copy_leads_again_when_it_has_kept_up_for_a_while() {
+fn leadership_returns_to_the_preferred_replica_once_it_is_stable() {
     let mut group = Group::of_three();
     let after = |group: &mut Group, n_ticks| {
         group.pass(n_ticks);
@@ -61,15 +61,15 @@ fn the_preferred_copy_leads_again_when_it_has_kept_up_for_a_while() {
     assert_eq!(after(&mut group, calm), (Some(Resignation::Preferred), Some(2)));
 }
 
-/// Each step of a handoff is a commit, and is told to the other server when that is released.
+/// Each handoff step is a commit, and the peer shard is notified when its waiter is released.
 #[test]
-fn a_deposed_leader_finishes_nothing_that_it_had_begun() {
+fn a_deposed_leader_does_not_complete_an_overwritten_proposal() {
     let (mut group, mut proposals) = (Group::of_three(), Proposals::default());
     proposals.push(group.leader().propose(b"receiving".to_vec()), "receiving");
     group.pass(1);
     let owned = group.leader().propose(b"owned".to_vec());
     proposals.push(owned, "owned");
-    // Nobody hears of that.
+    // Drop the appends that carry this entry.
     group.said_by(1);
     let deposed = group.copies.remove(&1).unwrap();
     group.pass(100);
@@ -82,7 +82,7 @@ fn a_deposed_leader_finishes_nothing_that_it_had_begun() {
 }
 
 #[test]
-fn one_election_is_enough_in_every_term() {
+fn every_failover_takes_a_single_election() {
     let mut group = Group::of_three();
     for _ in 0..20 {
         let (id, term) = (group.leader().id(), group.leader().term());
@@ -95,7 +95,7 @@ fn one_election_is_enough_in_every_term() {
 }
 
 #[test]
-fn a_copy_that_has_just_started_votes_in_a_handover() {
+fn a_restarted_replica_votes_in_a_leadership_transfer() {
     let mut group = Group::of_three();
     let disk = group.copies.remove(&3).unwrap().log().clone();
     group.copies.insert(3, ServerCopy::start(3, disk, group.now).unwrap().0);

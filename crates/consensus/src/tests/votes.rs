@@ -1,4 +1,4 @@
-//! Whom a copy votes for, asked one by one.
+//! Tests of how a single replica responds to vote requests.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::{ServerCopy, TICK};
 
 const GROUP: [u64; 3] = [1, 2, 3];
 
-/// Whether it votes for this one in this term.
+/// Whether the replica grants its vote to `candidate` in `term`.
 fn votes(copy: &mut ServerCopy<Disk>, candidate: u64, term: u64, now: Duration) -> bool {
     let mut message = Message { from: candidate, to: 1, term, ..Message::default() };
     message.set_msg_type(MessageType::MsgRequestVote);
@@ -25,10 +25,10 @@ fn votes(copy: &mut ServerCopy<Disk>, candidate: u64, term: u64, now: Duration) 
 }
 
 #[test]
-fn a_copy_votes_for_one_only_also_after_a_restart() {
+fn a_replica_votes_once_per_term_across_restarts() {
     let disk = Disk::new(&GROUP);
     let start = |now| ServerCopy::start(1, disk.clone(), now).unwrap().0;
-    // No longer, or it would want to lead itself.
+    // Any longer, and the replica would start its own campaign.
     let wait = TICK * 20;
     let mut copy = start(Duration::ZERO);
     assert!(votes(&mut copy, 2, 5, wait));
@@ -39,14 +39,14 @@ fn a_copy_votes_for_one_only_also_after_a_restart() {
 }
 
 #[test]
-fn a_copy_that_was_just_started_does_not_vote() {
+fn a_replica_does_not_vote_right_after_it_starts() {
     let mut copy = ServerCopy::start(1, Disk::new(&GROUP), Duration::ZERO).unwrap().0;
     assert!(!votes(&mut copy, 2, 5, TICK * 19));
     assert!(votes(&mut copy, 2, 5, TICK * 20));
 }
 
 #[test]
-fn no_message_of_a_later_term_ends_the_promise_to_a_leader() {
+fn a_message_from_a_later_term_does_not_allow_voting_during_a_lease() {
     use MessageType::*;
     for msg_type in
         [MsgRequestPreVoteResponse, MsgRequestVoteResponse, MsgAppendResponse, MsgHeartbeatResponse]

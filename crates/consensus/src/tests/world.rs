@@ -1,4 +1,4 @@
-//! Time, hosts and clients.
+//! The simulation's event loop, which drives the hosts and the clients.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -18,67 +18,67 @@ use crate::{Amnesia, CopyId, LogFault, copy_id};
 pub(super) const N_HOSTS: usize = 5;
 const N_CLIENTS: usize = 4;
 pub(super) const MS: u64 = 1_000;
-/// Until then things go wrong.
+/// When fault injection stops.
 pub(super) const FAULTS_END: u64 = 20_000 * MS;
-/// By then everybody has an answer again, and all copies have caught up.
+/// The deadline for writes to resume and for all replicas to catch up.
 const END: u64 = FAULTS_END + 20_000 * MS;
-/// How often a host looks at its clock.
+/// The interval between a host's ticks.
 const WAKE_EACH: u64 = 50 * MS;
-/// How long a client waits for an answer.
+/// The client timeout.
 const PATIENCE: u64 = 1_500 * MS;
 
-/// Times in the history are finer, so that they order the events of one microsecond.
+/// History timestamps are finer than a microsecond, so that simultaneous events are ordered.
 const TIME_SCALE: u64 = 1_000_000;
 
-/// A read without an answer, which says nothing.
+/// Stands for a read without a result, which does not constrain the history.
 const UNREAD: Action = Action::Refused(u64::MAX);
 
 #[derive(Debug)]
 pub(super) enum Event {
-    /// A process notes the time.
+    /// A process ticks.
     Wake {
         host: usize,
         life: u32,
     },
     Deliver(Message),
-    /// The disk of a process has done its work.
+    /// A process's disk write completes.
     Written {
         host: usize,
         life: u32,
     },
-    /// A client looks for an answer, or asks for something new.
+    /// A client checks for a timeout or starts a new operation.
     Client(usize),
     Start(usize),
-    /// A host writes tables, so that its log becomes shorter.
+    /// A host compacts its log and takes a snapshot.
     WriteTables(usize),
-    /// By now tables that were sent have arrived, or never will.
+    /// A snapshot transfer has succeeded or failed.
     TablesSent(Message),
     Fault,
-    /// The run ends if the group has recovered.
+    /// Ends the run if the group has recovered.
     Finish,
 }
 
-/// All times are in microseconds.
+/// One simulation run. All times are in microseconds.
 pub(super) struct World {
     pub(super) now: u64,
     pub(super) random: Random,
     pub(super) profile: Profile,
     events: BinaryHeap<Reverse<(u64, usize)>>,
-    /// By their numbers.
+    /// Scheduled events, indexed by sequence number.
     planned: Vec<Option<Event>>,
     pub(super) hosts: Vec<Host>,
-    /// The hosts that are to have a replica, in order.
+    /// The hosts that should have a replica, sorted.
     pub(super) wanted: Vec<usize>,
     pub(super) network: Network,
     invariants: Invariants,
-    /// Copies that got the tables of another one.
+    /// The number of snapshots installed.
     pub(super) n_filled: usize,
-    /// A leader stands still for so long once it has asked something of the others.
+    /// If set, the next leader to send a message is paused for this long.
     pub(super) stops_after_question: Option<u64>,
-    /// The operation of each client, and since when.
+    /// Each client's operation in flight, and its start time.
     asking: [Option<(Asked, u64)>; N_CLIENTS],
     pub(super) history: Vec<Operation>,
-    /// The last index when the first write was acknowledged that began after all faults.
+    /// The last applied index when the first write issued after the faults was acknowledged.
     recovered_at: Option<u64>,
 }
 
@@ -115,7 +115,7 @@ impl World {
         world
     }
 
-    /// Panics where something happens that must not.
+    /// Runs to completion. Panics if an invariant is violated or the history is not linearizable.
     pub(super) fn run(mut self) -> Self {
         while let Some(Reverse((at, number))) = self.events.pop() {
             self.now = at;
@@ -178,7 +178,7 @@ impl World {
             Event::WriteTables(host) => {
                 self.plan_within(2_000 * MS, Event::WriteTables(host));
                 let disk = self.hosts[host].disk.clone();
-                // Later a snapshot would hide that a replica cannot catch up from the log.
+                // After the faults, a snapshot would mask a failure to catch up from the log.
                 if self.now < FAULTS_END {
                     disk.compact();
                 }
@@ -189,7 +189,7 @@ impl World {
             Event::TablesSent(message) => {
                 let Some(host) = self.host_of(message.from) else { return };
                 match self.hosts[host].free(self.now) {
-                    // The sender cannot tell whether they were taken.
+                    // The sender cannot know whether the snapshot was installed.
                     Some(process) => process.copy.tables_sent(message.to, self.random.once_in(2)),
                     None => self.plan(WAKE_EACH, Event::TablesSent(message)),
                 }
@@ -200,12 +200,12 @@ impl World {
         }
     }
 
-    /// In order.
+    /// The sorted ids of the desired replicas.
     pub(super) fn wanted_ids(&self) -> Vec<CopyId> {
         self.wanted.iter().map(|host| self.hosts[*host].id).collect()
     }
 
-    /// `None` where the disk of that copy is gone.
+    /// Returns `None` if the replica's disk has been replaced.
     fn host_of(&self, id: CopyId) -> Option<usize> {
         self.hosts.iter().position(|host| host.id == id)
     }
@@ -237,7 +237,7 @@ impl World {
         self.crash(host);
     }
 
-    /// Gives the host an empty disk, and so a new replica.
+    /// Gives the host an empty disk, and therefore a new replica id.
     pub(super) fn replace(&mut self, host: usize) {
         self.kill(host);
         let host = &mut self.hosts[host];
@@ -245,7 +245,7 @@ impl World {
             (host.id + 1, new_disk(&self.profile), false);
     }
 
-    /// Loses all messages from and to a replica that are under way.
+    /// Drops all in-flight messages from and to a replica.
     pub(super) fn drop_messages_of(&mut self, id: CopyId) {
         for event in &mut self.planned {
             event.take_if(|it| matches!(it, Event::Deliver(it) if it.from == id || it.to == id));
@@ -255,7 +255,7 @@ impl World {
         }
     }
 
-    /// Whether a replica that may have forgotten entries sends or takes this message.
+    /// Whether the host may send or receive `message`, given that it may have lost entries.
     fn allows(&mut self, host: usize, message: &Message) -> bool {
         let Host { id, process: Some(process), may_have_forgotten: true, .. } = &self.hosts[host]
         else {
@@ -279,7 +279,7 @@ impl World {
         }
     }
 
-    /// A host that is neither standing still nor writing takes in what there is.
+    /// Processes the host's input, unless the host is paused or writing.
     fn work(&mut self, host: usize) {
         let (now, wanted) = (self.hosts[host].clock(self.now), self.wanted_ids());
         let Some(process) = self.hosts[host].free(self.now) else { return };
@@ -293,7 +293,7 @@ impl World {
         }
     }
 
-    /// Answers what can be answered, and begins the next write.
+    /// Completes the operations that are ready, and starts the next write.
     fn go_on(&mut self, host: usize) {
         let (now, life) = (self.hosts[host].clock(self.now), self.hosts[host].life);
         let Some(process) = &mut self.hosts[host].process else { return };
@@ -367,7 +367,7 @@ impl World {
         if leaders.is_empty() {
             return;
         }
-        // There may be two that think so.
+        // Two replicas may both consider themselves the leader.
         let host = *self.random.one_of(&leaders);
         let (asked, now) = (self.history.len(), self.hosts[host].clock(self.now));
         let rarity = if self.now < FAULTS_END { self.profile.n_operations_per_write } else { 2 };
@@ -383,7 +383,7 @@ impl World {
         }
     }
 
-    /// Later than all that happened before.
+    /// A history timestamp that is later than all earlier events.
     fn time(&self) -> u64 {
         self.now * TIME_SCALE + self.planned.len() as u64 + self.history.len() as u64
     }

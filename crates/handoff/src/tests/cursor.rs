@@ -1,4 +1,4 @@
-//! What a resumed stream sends again, and when a source may freeze.
+//! Tests of stream resumption and of the conditions for freezing.
 
 use ring::Point;
 
@@ -11,7 +11,7 @@ fn a_resumed_stream_sends_what_the_target_may_lack() {
     let cursor = Cursor { point: Some(Point(5)), watermark: 7 };
     assert!(!cursor.lacks(Point(5), 7));
     assert!(cursor.lacks(Point(5), 8), "written after the watermark");
-    assert!(cursor.lacks(Point(6), 1), "not passed");
+    assert!(cursor.lacks(Point(6), 1), "not scanned yet");
     assert!(cursor.reaches(Point(5), 7));
     assert!(!cursor.reaches(Point(6), 7));
     assert!(!cursor.reaches(Point(5), 8));
@@ -19,7 +19,7 @@ fn a_resumed_stream_sends_what_the_target_may_lack() {
 }
 
 #[test]
-fn a_freeze_waits_for_the_scan_a_small_rest_and_a_live_target() {
+fn a_freeze_requires_a_finished_scan_a_small_backlog_and_a_live_target() {
     let ready = StreamStatus {
         scan_done_ms: Some(0),
         outstanding_bytes: FREEZE_OUTSTANDING_BYTES,
@@ -31,5 +31,5 @@ fn a_freeze_waits_for_the_scan_a_small_rest_and_a_live_target() {
     let behind = StreamStatus { outstanding_bytes: FREEZE_OUTSTANDING_BYTES + 1, ..ready };
     assert!(!behind.may_freeze());
     let waited = StreamStatus { scan_done_ms: Some(FREEZE_DOUBLING_MS), ..behind };
-    assert!(waited.may_freeze(), "it always comes");
+    assert!(waited.may_freeze(), "the backlog threshold doubles over time");
 }

@@ -1,4 +1,4 @@
-//! The head of requests, and the bounds of what they count: each on either side.
+//! Tests of request headers, and of both sides of the limits on terms and epochs.
 
 use ring::MAX_EPOCH;
 
@@ -7,7 +7,7 @@ use crate::{
     Acceptance, Decisions, Head, Incarnation, MAX_TERM, Refusal, TargetEvent, TargetFacts,
 };
 
-/// One past the highest epoch, and how it is refused.
+/// One past the highest valid epoch.
 const PAST: u64 = MAX_EPOCH + 1;
 const IMPOSSIBLE: Refusal = Refusal::ImpossibleEpoch { asked: PAST };
 
@@ -19,14 +19,14 @@ fn check_refused(decisions: &mut Decisions, head: Head, refusal: &Refusal) {
 }
 
 #[test]
-fn terms_never_go_back() {
+fn terms_never_decrease() {
     let mut decisions = node(0);
     decisions.take_head(head(0, 3)).unwrap();
     assert_eq!(decisions.term(), 3);
     check_refused(&mut decisions, head(0, 2), &Refusal::OldTerm { seen: 3 });
     decisions.take_changed();
     decisions.take_head(head(0, 3)).unwrap();
-    assert!(!decisions.take_changed(), "a term that is known changes nothing");
+    assert!(!decisions.take_changed(), "a repeated term changes nothing");
     decisions.take_head(head(0, 4)).unwrap();
     assert!(decisions.take_changed());
 }
@@ -41,17 +41,17 @@ fn terms_are_bounded() {
     assert_eq!(decisions.term(), MAX_TERM);
     let mut highest = document(1, &[0]);
     highest.term = MAX_TERM;
-    assert!(highest.validate().is_ok(), "a ring document has the same bound");
+    assert!(highest.validate().is_ok(), "a ring document has the same limit");
     highest.term = MAX_TERM + 1;
     assert!(highest.validate().is_err());
 }
 
 #[test]
-fn a_request_is_for_one_volume() {
+fn a_request_for_another_volume_is_refused() {
     let own = server(0).incarnation;
     let mut decisions = node(0);
     for asked in [Incarnation(own.0 - 1), Incarnation(own.0 + 1), server(1).incarnation] {
-        // Whatever else is wrong with it: it is not for this volume.
+        // The incarnation is checked before the term.
         for term in [0, 1, MAX_TERM, u64::MAX] {
             let head = Head { term, incarnation: asked };
             check_refused(&mut decisions, head, &Refusal::OtherIncarnation { asked, own });
@@ -61,7 +61,7 @@ fn a_request_is_for_one_volume() {
 }
 
 #[test]
-fn what_is_received_and_given_has_a_possible_epoch() {
+fn receive_and_give_enforce_the_epoch_limit() {
     let a = ranges(0, 9);
     let mut free = node(1);
     assert_eq!(free.accept_receive(id(1), &terms(0, &a, PAST)), Err(IMPOSSIBLE));
@@ -72,7 +72,7 @@ fn what_is_received_and_given_has_a_possible_epoch() {
 }
 
 #[test]
-fn what_is_fenced_and_granted_has_a_possible_epoch() {
+fn fence_and_grant_enforce_the_epoch_limit() {
     let a = ranges(50, 99);
     let mut decisions = owner(0, &ranges(0, 9));
     assert_eq!(decisions.fence(&a, PAST), Err(IMPOSSIBLE));
@@ -86,7 +86,7 @@ fn what_is_fenced_and_granted_has_a_possible_epoch() {
 }
 
 #[test]
-fn who_retires_names_a_possible_epoch() {
+fn retire_enforces_the_epoch_limit() {
     let mut decisions = node(0);
     assert_eq!(decisions.retire(PAST), Err(IMPOSSIBLE));
     let early = Refusal::RingNotRecorded { asked: MAX_EPOCH, recorded: 0 };
@@ -96,7 +96,7 @@ fn who_retires_names_a_possible_epoch() {
 }
 
 #[test]
-fn a_greeting_has_a_possible_epoch() {
+fn a_greeting_enforces_the_epoch_limit() {
     let (a, facts) = (ranges(0, 9), TargetFacts::default());
     let mut decisions = node(1);
     let greet = |decisions: &mut Decisions, epoch| {

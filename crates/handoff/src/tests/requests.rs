@@ -1,4 +1,4 @@
-//! The rules for requests, one test each.
+//! Tests of the rules for the coordinator's requests.
 
 use ring::{DeadServer, Phase};
 
@@ -79,7 +79,7 @@ fn give_needs_all_of_the_ranges() {
 }
 
 #[test]
-fn a_target_gives_nothing_on_and_does_not_retire_before_its_source_confirmed() {
+fn a_target_cannot_hand_off_ranges_before_its_source_confirms() {
     let a = ranges(0, 9);
     let mut decisions = node(1);
     decisions.accept_receive(id(1), &terms(0, &a, 2)).unwrap();
@@ -92,7 +92,7 @@ fn a_target_gives_nothing_on_and_does_not_retire_before_its_source_confirmed() {
 }
 
 #[test]
-fn a_repeat_after_the_end_is_answered_from_the_record() {
+fn a_duplicate_give_after_completion_changes_nothing() {
     let a = ranges(0, 9);
     let mut decisions = owner(0, &a);
     decisions.accept_give(id(1), &terms(1, &a, 2)).unwrap();
@@ -101,12 +101,12 @@ fn a_repeat_after_the_end_is_answered_from_the_record() {
     source(&mut decisions, 1, SourceEvent::Settled);
     decisions.take_changed();
     assert_eq!(decisions.accept_give(id(1), &terms(1, &a, 2)), Ok(Acceptance::Repeat));
-    assert!(!decisions.take_changed(), "a repeat changes nothing");
+    assert!(!decisions.take_changed(), "a duplicate changes nothing");
     assert_eq!(decisions.given().get(ring::Point(3)).unwrap().target, server(1));
 }
 
 #[test]
-fn the_bootstrap_grant_is_taken_once() {
+fn the_bootstrap_grant_is_accepted_once() {
     let a = ranges(0, 9);
     let mut decisions = node(0);
     let unlisted = Err(Refusal::NotListed { incarnation: server(0).incarnation });
@@ -118,7 +118,7 @@ fn the_bootstrap_grant_is_taken_once() {
 }
 
 #[test]
-fn a_later_grant_needs_fences_of_its_very_epoch() {
+fn a_later_grant_needs_a_fence_at_exactly_its_epoch() {
     let a = ranges(0, 9);
     let mut decisions = node(0);
     decisions.record_ring(document(1, &[0, 1])).unwrap();
@@ -134,11 +134,11 @@ fn a_later_grant_needs_fences_of_its_very_epoch() {
     source(&mut decisions, 1, SourceEvent::CaughtUp);
     source(&mut decisions, 1, SourceEvent::Yes);
     let low = Err(Refusal::EpochTooLow { asked: 7, highest: 8 });
-    assert_eq!(decisions.accept_grant(&a, 7, 1), low, "a grant is not taken a second time");
+    assert_eq!(decisions.accept_grant(&a, 7, 1), low, "a grant is accepted only once");
 }
 
 #[test]
-fn a_fence_refuses_what_lies_below_and_waits_for_open_handoffs() {
+fn a_fence_refuses_lower_epochs_and_waits_for_open_handoffs() {
     let a = ranges(0, 9);
     let mut decisions = node(1);
     decisions.fence(&a, 7).unwrap();
@@ -150,7 +150,7 @@ fn a_fence_refuses_what_lies_below_and_waits_for_open_handoffs() {
 }
 
 #[test]
-fn retiring_needs_an_empty_node_and_a_recorded_ring_without_it() {
+fn retiring_needs_an_empty_shard_and_a_recorded_ring_without_it() {
     let a = ranges(0, 9);
     let mut decisions = owner(0, &a);
     let missing = Err(Refusal::RingNotRecorded { asked: 2, recorded: 1 });
@@ -164,7 +164,7 @@ fn retiring_needs_an_empty_node_and_a_recorded_ring_without_it() {
     assert_eq!(decisions.retire(2), Err(Refusal::UnfinishedHandoff { id: id(1) }));
     source(&mut decisions, 1, SourceEvent::Settled);
     assert!(!decisions.trims().is_empty());
-    assert_eq!(decisions.retire(2), Ok(Acceptance::New), "old records do not hold it up");
+    assert_eq!(decisions.retire(2), Ok(Acceptance::New), "pending trims do not block retirement");
     assert_eq!(decisions.retire(2), Ok(Acceptance::Repeat));
     assert!(crate::invariants::last_out(&decisions).is_ok());
 
@@ -177,7 +177,7 @@ fn retiring_needs_an_empty_node_and_a_recorded_ring_without_it() {
 }
 
 #[test]
-fn rings_never_go_back() {
+fn a_stale_or_conflicting_ring_document_is_refused() {
     let mut decisions = node(0);
     decisions.record_ring(document(2, &[0, 1])).unwrap();
     let old = Err(Refusal::OldRing { asked: 1, recorded: 2 });
@@ -194,7 +194,7 @@ fn rings_never_go_back() {
 }
 
 #[test]
-fn the_dead_are_not_forgotten_and_bind_nobody() {
+fn a_dead_peer_stays_recorded_and_its_handoff_can_be_cancelled() {
     let a = ranges(0, 9);
     let mut decisions = owner(0, &a);
     decisions.accept_give(id(1), &terms(1, &a, 2)).unwrap();
@@ -210,14 +210,14 @@ fn the_dead_are_not_forgotten_and_bind_nobody() {
 
     source(&mut decisions, 1, SourceEvent::CaughtUp);
     source(&mut decisions, 1, SourceEvent::TargetDead);
-    assert_eq!(decisions.frozen(), a, "what the dead target may have acknowledged binds");
+    assert_eq!(decisions.frozen(), a, "the dead target may have acknowledged writes");
     source(&mut decisions, 1, SourceEvent::Cancel);
     assert_eq!(decisions.serving(), a);
-    assert_eq!(decisions.owned().get(ring::Point(0)), Some(&2), "above what the dead one claims");
+    assert_eq!(decisions.owned().get(ring::Point(0)), Some(&2), "the handoff's epoch is used up");
 }
 
 #[test]
-fn admission_asks_the_committed_ring() {
+fn admission_depends_on_the_committed_ring() {
     let mut decisions = node(0);
     let mut ring = document(2, &[0, 1]);
     assert_eq!(decisions.admit(&ring), Err(NotAdmitted::Bootstrapping));
@@ -229,7 +229,7 @@ fn admission_asks_the_committed_ring() {
     ring.members[0].incarnation = server(9).incarnation.to_string();
     assert!(matches!(decisions.admit(&ring), Err(NotAdmitted::OtherIncarnation { .. })));
     ring.members.remove(0);
-    assert_eq!(decisions.admit(&ring), Ok(()), "a leaver serves what it still owns");
+    assert_eq!(decisions.admit(&ring), Ok(()), "a leaving shard serves what it still owns");
     let incarnation = server(0).incarnation.to_string();
     ring.dead = vec![DeadServer { name: server(0).name, incarnation, settled: false }];
     assert_eq!(decisions.admit(&ring), Err(NotAdmitted::Dead { server: server(0) }));
@@ -269,5 +269,9 @@ fn a_late_grant_of_an_older_ring_is_refused() {
     let early = Err(Refusal::RingNotRecorded { asked: 3, recorded: 2 });
     assert_eq!(decisions.accept_grant(&a, 7, 3), early);
     assert_eq!(decisions.accept_grant(&a, 7, 2), Ok(Acceptance::New));
-    assert_eq!(decisions.accept_grant(&a, 7, 1), Ok(Acceptance::Repeat), "it is on record");
+    assert_eq!(
+        decisions.accept_grant(&a, 7, 1),
+        Ok(Acceptance::Repeat),
+        "the grant is already recorded"
+    );
 }

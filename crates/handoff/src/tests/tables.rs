@@ -1,4 +1,4 @@
-//! Every pair of state and event, in a snapshot: a change of the protocol shows up as a diff.
+//! Snapshots of both transition tables, so that any change to the protocol shows up as a diff.
 
 use std::fmt::{Debug, Write};
 
