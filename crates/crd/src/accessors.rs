@@ -1,4 +1,4 @@
-//! Pure. What operator, nodes and routers ask a resource for.
+//! Pure. Accessors for the KvCluster resource, used by the operator, storage pods and routers.
 
 use handoff::Incarnation;
 use k8s_openapi::apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition;
@@ -8,40 +8,40 @@ use kube::{CustomResourceExt, ResourceExt};
 use crate::names::Names;
 use crate::{ACCEPT_DATA_LOSS, ConditionType, KvCluster, KvClusterStatus};
 
-/// The definition of the resource, as the API server takes it.
+/// Returns the CustomResourceDefinition of KvCluster.
 #[must_use]
 pub fn definition() -> CustomResourceDefinition {
     KvCluster::crd()
 }
 
-/// A volume whose loss its owner accepts.
+/// A lost volume for which the user has accepted data loss.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AcceptedLoss {
-    /// The server, and pod.
+    /// The name of the shard, which is also the name of its storage pod.
     pub server: String,
-    /// The volume that is gone.
+    /// The incarnation of the lost volume.
     pub incarnation: Incarnation,
 }
 
-/// A part of the annotation that names no server and volume of this cluster.
+/// An entry of the [`ACCEPT_DATA_LOSS`] annotation is malformed or names a pod of another cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "annotation {ACCEPT_DATA_LOSS}: {part:?} is not <pod>/<incarnation> of this cluster; \
-     status.servers tells both"
+    "annotation {ACCEPT_DATA_LOSS}: {part:?} is not a <pod>/<incarnation> pair of this cluster; \
+     status.servers lists both values"
 )]
 pub struct InvalidAcceptance {
-    /// What is written there.
+    /// The invalid entry.
     pub part: String,
 }
 
 impl KvClusterStatus {
-    /// Whether the operator last aimed at three replicas of each shard.
+    /// Whether the desired replication factor was 3 when the operator last wrote the status.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
         self.copies.as_ref().is_some_and(|copies| copies.ends_with("/3"))
     }
 
-    /// A condition as last told.
+    /// Returns the condition of the given type, if the status has one.
     #[must_use]
     pub fn condition(&self, condition: ConditionType) -> Option<&Condition> {
         self.conditions.iter().find(|told| told.type_ == condition.as_str())
@@ -49,11 +49,11 @@ impl KvClusterStatus {
 }
 
 impl KvCluster {
-    /// The lost volumes that the annotation accepts.
+    /// Parses the [`ACCEPT_DATA_LOSS`] annotation.
     ///
     /// # Errors
-    /// A part of the annotation is not `<pod>/<incarnation>`. Then none is accepted: what was meant
-    /// is not known.
+    /// Fails if any entry is not `<pod>/<incarnation>`. The valid entries are then ignored too,
+    /// because the user's intent is unclear.
     pub fn accepted_losses(&self) -> Result<Vec<AcceptedLoss>, InvalidAcceptance> {
         let name = self.name_any();
         let text = self.annotations().get(ACCEPT_DATA_LOSS).map_or("", String::as_str);

@@ -1,5 +1,5 @@
-//! Shell. The Kubernetes API as operator, nodes and routers use it: which cluster, a client that is
-//! made when it is first needed, a time limit on requests, and errors that say what to do.
+//! Shell. Kubernetes API access shared by the operator, storage pods and routers: cluster names, a
+//! lazily created client, request timeouts and actionable error messages.
 
 mod client;
 mod cluster;

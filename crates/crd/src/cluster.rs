@@ -1,4 +1,5 @@
-//! Pure. The resource itself and its specification.
+//! Pure. The KvCluster resource and its spec. The doc comments on these types become the CRD's
+//! descriptions, which `kubectl explain` shows.
 #![allow(unreachable_pub, reason = "KubeSchema copies each type into a function")]
 
 use k8s_openapi::api::core::v1::LocalObjectReference;
@@ -10,7 +11,7 @@ use crate::pods::{NodeSettings, RouterSettings};
 use crate::status::KvClusterStatus;
 use crate::{rules, schemas};
 
-/// What the cluster should be.
+/// The desired state of the cluster.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ringkv.dev",
@@ -18,7 +19,7 @@ use crate::{rules, schemas};
     kind = "KvCluster",
     plural = "kvclusters",
     shortname = "kvc",
-    doc = "A durable key-value store, sharded by a consistent-hash ring.",
+    doc = "A durable key-value store for Redis clients, sharded by consistent hashing.",
     namespaced,
     derive = "PartialEq",
     status = "KvClusterStatus",
@@ -67,86 +68,90 @@ use crate::{rules, schemas};
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KvClusterSpec {
-    /// How many servers share the ring. `kubectl scale` and an autoscaler change it at any time.
+    /// Number of storage pods, each of which leads one shard. `kubectl scale` or an autoscaler can
+    /// change it at any time.
     #[serde(default = "defaults::replicas")]
     #[schemars(range(min = 1, max = 256))]
     pub replicas: i32,
-    /// On how many pods the data of each server is: 1 or 3. With 3 the cluster outlives the loss of
-    /// a machine or a volume, and needs three times the space. It can change at any time. If it is
-    /// absent, a new cluster gets 1 and an existing cluster keeps what it has.
+    /// Replication factor: the number of replicas of each shard, 1 or 3. With 3, the cluster
+    /// survives the loss of a node or a volume and needs three times the disk space. It can be
+    /// changed at any time. If unset, a new cluster gets 1 and an existing cluster keeps its
+    /// current factor.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[x_kube(validation = rules::COPIES)]
     pub copies: Option<i32>,
-    /// With three copies: how long a pod may be away before other pods take over its replicas, and
-    /// how long before the deletion of a volume claim the status announces it.
+    /// How long a storage pod may be unreachable before its replicas are rebuilt on other pods. The
+    /// status also announces the deletion of a PVC this long in advance. Applies only if `copies`
+    /// is 3.
     #[serde(default = "defaults::replace_after_seconds")]
     #[schemars(range(min = 10))]
     pub replace_after_seconds: i32,
-    /// Tokens of each server on the ring. Cannot change once the cluster exists.
+    /// Number of tokens (virtual nodes) per shard on the hash ring. Immutable.
     #[serde(default = "defaults::virtual_nodes")]
     #[schemars(range(min = 1, max = 1000))]
     #[x_kube(validation = rules::VIRTUAL_NODES_STAY)]
     pub virtual_nodes: i32,
-    /// How tokens are chosen. Cannot change once the cluster exists.
+    /// How tokens are placed on the hash ring. Immutable.
     #[serde(default)]
     #[x_kube(validation = rules::PLACEMENT_STAYS)]
     pub placement: Placement,
-    /// Gives hash tags to a cluster that the first release made. Newer clusters have them anyway.
-    /// It cannot be undone.
+    /// Enables hash tags on a cluster that was created before ringkv supported them. Newer clusters
+    /// always have hash tags. This cannot be undone.
     #[serde(default)]
     pub hash_tags: bool,
-    /// When a write is answered.
+    /// Whether writes are acknowledged after their fsync (Always) or before it (EverySec).
     #[serde(default)]
     pub durability: Durability,
-    /// The volume of each server.
+    /// The data volume of each storage pod.
     #[serde(default)]
     pub storage: Storage,
-    /// What becomes of volumes that are not needed any more.
+    /// What happens to PVCs that are no longer needed.
     #[serde(default)]
     pub pvc_retention_policy: PvcRetentionPolicy,
-    /// The image of servers and routers; the operator's own image if absent.
+    /// Container image for storage pods and routers. Defaults to the operator's own image.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 512))]
     #[x_kube(validation = rules::IMAGE)]
     pub image: Option<String>,
-    /// When the image is pulled; as Kubernetes chooses if absent.
+    /// Image pull policy. If unset, the Kubernetes default applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::pull_policy")]
     pub image_pull_policy: Option<ImagePullPolicy>,
-    /// Secrets with which the image is pulled.
+    /// Secrets used to pull the image.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::pull_secrets")]
     #[x_kube(validation = rules::PULL_SECRETS)]
     #[x_kube(validation = rules::PULL_SECRETS_ONCE)]
     pub image_pull_secrets: Vec<LocalObjectReference>,
-    /// Settings of the server pods.
+    /// Settings for the storage pods.
     #[serde(default)]
     pub node: NodeSettings,
-    /// Settings of the routers, which clients connect to.
+    /// Settings for the routers, which clients connect to.
     #[serde(default)]
     pub router: RouterSettings,
-    /// Clients must give a password (`AUTH`, or HTTP bearer); none is asked for if absent.
+    /// Requires clients to authenticate with a password (`AUTH`, or an HTTP bearer token). If
+    /// unset, no password is required.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub auth: Option<Auth>,
-    /// Bounds on the moving of data.
+    /// Limits on moving data between shards.
     #[serde(default)]
     pub rebalance: Rebalance,
-    /// While true the operator changes nothing; servers and routers go on as they are.
+    /// Suspends reconciliation. Storage pods and routers keep running unchanged.
     #[serde(default)]
     pub paused: bool,
 }
 
-/// How the tokens of a server are chosen.
+/// How a shard's tokens are placed on the hash ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Placement {
     /// Token i is MD5("{name}-{i}").
     Classic,
-    /// Token i is the best of 8 salted candidates, so that shares are nearly even.
+    /// Token i is the best of 8 salted candidates, which gives the shards nearly equal shares.
     #[default]
     Balanced,
 }
 
-/// When the image is pulled.
+/// The image pull policy, as in a Pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[allow(missing_docs)]
 pub enum ImagePullPolicy {
@@ -155,29 +160,30 @@ pub enum ImagePullPolicy {
     Never,
 }
 
-/// When a write is answered.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum Durability {
-    /// After its fsync: an answered write survives a power cut.
+    /// After its fsync, so an acknowledged write survives a power failure.
     #[default]
     Always,
-    /// After it is handed to the operating system, with an fsync each second.
+    /// After it is handed to the operating system. An fsync runs once per second.
     EverySec,
 }
 
-/// The volume of each server.
+/// The data volume of each storage pod.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(validation = rules::CLASS_STAYS)]
 pub struct Storage {
-    /// Its size, such as `10Gi`. It can grow, where the storage class allows it, and not shrink;
-    /// where the volumes could not grow it can be taken back to what they have.
+    /// Size of each volume, such as `10Gi`. It can be increased if the storage class allows volume
+    /// expansion. Volumes cannot shrink, but after a failed expansion you can set the size back to
+    /// `status.volumeSize`.
     #[serde(default = "defaults::storage_size")]
     #[schemars(length(max = 32))]
     #[x_kube(validation = rules::SIZE_IS_A_QUANTITY)]
     #[x_kube(validation = rules::SIZE_AT_LEAST)]
     pub size: String,
-    /// Its storage class; the default class if absent. Cannot change once the cluster exists.
+    /// Name of the StorageClass. If unset, the default class is used. Immutable.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::CLASS_IS_A_NAME)]
@@ -190,16 +196,17 @@ impl Default for Storage {
     }
 }
 
-/// What becomes of volumes that are not needed any more.
+/// What happens to PVCs that are no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct PvcRetentionPolicy {
-    /// The volume of a server that left the ring; all its data has moved to the other servers.
+    /// Applies to the PVC of a shard that has left the ring, after all of its data has moved to the
+    /// other shards.
     pub when_scaled: PvcRetention,
-    /// All volumes, when the cluster is deleted.
+    /// Applies to all PVCs when the KvCluster is deleted.
     pub when_deleted: PvcRetention,
-    /// With three copies: a volume that is gone or unreachable, or that binds two replicas to one
-    /// node. With Retain the operator never deletes its claim, and leaves that to you.
+    /// Applies if `copies` is 3 and a volume is lost, is unreachable, or pins two replicas of a
+    /// shard to one node. With Retain, the operator never deletes the PVC and leaves that to you.
     pub when_replaced: PvcRetention,
 }
 
@@ -213,37 +220,37 @@ impl Default for PvcRetentionPolicy {
     }
 }
 
-/// Whether a volume is kept.
+/// Whether a PVC is kept or deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub enum PvcRetention {
-    /// It stays until somebody deletes it.
+    /// The PVC is kept until someone deletes it.
     Retain,
-    /// It is deleted.
+    /// The PVC is deleted automatically.
     Delete,
 }
 
-/// Where the password of clients comes from.
+/// The source of the client password.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct Auth {
-    /// A Secret of yours in the same namespace, with the key `password`. If absent, a password is
-    /// generated into the Secret `<cluster>-auth`.
+    /// Name of a Secret in the same namespace that holds the password under the key `password`. If
+    /// unset, the operator generates a password and stores it in the Secret `<cluster>-auth`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::EXISTING_SECRET)]
     pub existing_secret: Option<String>,
 }
 
-/// Bounds on the moving of data.
+/// Limits on moving data between shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Rebalance {
-    /// The most bytes that one server streams to others in a second. If absent, all that it can,
-    /// but with rests while it serves clients.
+    /// Limit on the bytes per second that each shard sends in handoffs and snapshot transfers
+    /// combined. If unset, data moves at full speed, with pauses while clients are being served.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1024))]
     pub max_bytes_per_second: Option<i64>,
-    /// How many handoffs run at a time in the cluster.
+    /// Maximum number of concurrent handoffs in the cluster.
     #[schemars(range(min = 1, max = 64))]
     pub parallel_handoffs: i32,
 }

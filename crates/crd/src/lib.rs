@@ -1,5 +1,5 @@
-//! Pure. The custom resource `KvCluster`, group `ringkv.dev`: what a user asks for, what the
-//! operator tells, and the rules that the API server checks.
+//! Pure. The `KvCluster` custom resource in the API group `ringkv.dev`: its spec, its status and
+//! the validation rules that the API server enforces.
 
 mod accessors;
 pub mod api;
@@ -23,7 +23,8 @@ pub use status::{
     condition_reasons,
 };
 
-/// The API group, which also begins the names of our labels and annotations.
+/// The API group, which is also the prefix of ringkv's labels and annotations.
 pub const GROUP: &str = "ringkv.dev";
-/// Accepts the loss of a volume: `<pod>/<incarnation>`, several separated by commas.
+/// The annotation that accepts the loss of volumes: a comma-separated list of
+/// `<pod>/<incarnation>`.
 pub const ACCEPT_DATA_LOSS: &str = "ringkv.dev/accept-data-loss";

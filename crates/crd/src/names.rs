@@ -1,46 +1,45 @@
-//! Pure. What the parts of a cluster are called, and on which ports they listen. Operator, nodes
-//! and routers have to agree on this.
+//! Pure. The object names, labels and ports of a cluster, on which the operator, storage pods and
+//! routers must agree.
 
 use std::collections::BTreeMap;
 
-/// Where a node serves RESP.
+/// The RESP port of a storage pod.
 pub const NODE_RESP_PORT: u16 = 6400;
-/// Where a node serves health, metrics and administration.
+/// The port of a storage pod for health checks, metrics and the admin API.
 pub const NODE_HTTP_PORT: u16 = 6401;
-/// Where a node takes handoff streams.
+/// The port on which a storage pod accepts handoff streams.
 pub const NODE_PEER_PORT: u16 = 6402;
-/// Where the copies of server 0 serve RESP and HTTP, take handoff streams, and hear each other.
-/// Those of another server add its number.
+/// The base ports of a replica for RESP, HTTP, handoff streams and Raft, in that order. A replica
+/// adds the ordinal of its shard to each.
 pub const COPY_PORTS: [u16; 4] = [7000, 7300, 7600, 7900];
-/// Where a router serves Redis clients.
+/// The port on which a router serves Redis clients.
 pub const ROUTER_RESP_PORT: u16 = 6379;
-/// Where a router serves HTTP clients.
+/// The port on which a router serves HTTP clients.
 pub const ROUTER_HTTP_PORT: u16 = 5000;
 
-/// The label that carries the name of the cluster.
+/// The label that holds the cluster's name.
 pub const CLUSTER_LABEL: &str = "ringkv.dev/cluster";
-/// The label and annotation that carry the cluster's id, on volumes.
+/// The label and annotation that hold the cluster ID on PVCs.
 pub const CLUSTER_ID_LABEL: &str = "ringkv.dev/cluster-id";
-/// The label that tells servers from routers.
+/// The label that distinguishes storage pods from routers.
 pub const COMPONENT_LABEL: &str = "app.kubernetes.io/component";
-/// The volume of a server, in its pod and in the names of claims.
+/// The name of the data volume in a storage pod, which is also the prefix of the PVC names.
 pub const DATA_VOLUME: &str = "data";
 
-/// As many servers as a ring has members.
 #[expect(clippy::cast_possible_truncation, clippy::cast_possible_wrap, reason = "it is 256")]
 const MAX_SERVERS: i32 = ring::MAX_MEMBERS as i32;
 
-/// What kind of pod.
+/// The kind of a pod in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Component {
-    /// A server.
+    /// A storage pod.
     Node,
     /// A router.
     Router,
 }
 
 impl Component {
-    /// As in [`COMPONENT_LABEL`].
+    /// Returns the value of [`COMPONENT_LABEL`] for this kind of pod.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -50,32 +49,31 @@ impl Component {
     }
 }
 
-/// The names of everything that belongs to one cluster. The StatefulSet of its servers and the
-/// Service that clients connect to have the name of the cluster itself.
+/// Derives the names of a cluster's objects from the cluster's name. The StatefulSet and the client
+/// Service use the cluster's name unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Names<'a>(pub &'a str);
 
 impl Names<'_> {
-    /// The headless Service of the servers, also the name of their disruption budget and network
-    /// policy.
+    /// The name of the storage pods' headless Service, PodDisruptionBudget and NetworkPolicy.
     #[must_use]
     pub fn nodes(self) -> String {
         format!("{}-nodes", self.0)
     }
 
-    /// Selects the EndpointSlices of that Service.
+    /// The label selector for the EndpointSlices of the headless Service.
     #[must_use]
     pub fn slice_selector(self) -> String {
         format!("kubernetes.io/service-name={}", self.nodes())
     }
 
-    /// The Deployment of the routers, also the name of their disruption budget and network policy.
+    /// The name of the routers' Deployment, PodDisruptionBudget and NetworkPolicy.
     #[must_use]
     pub fn router(self) -> String {
         format!("{}-router", self.0)
     }
 
-    /// The service account, role and role binding of servers or routers.
+    /// The name of a component's ServiceAccount, Role and RoleBinding.
     #[must_use]
     pub fn account(self, component: Component) -> String {
         match component {
@@ -84,25 +82,27 @@ impl Names<'_> {
         }
     }
 
-    /// The Secret with the token of operator, servers and routers, under the key `token`.
+    /// The name of the Secret whose key `token` authenticates the operator, storage pods and
+    /// routers to each other.
     #[must_use]
     pub fn internal_secret(self) -> String {
         format!("{}-internal", self.0)
     }
 
-    /// The Secret with the generated password of clients, under the key `password`.
+    /// The name of the Secret whose key `password` holds the generated client password.
     #[must_use]
     pub fn auth_secret(self) -> String {
         format!("{}-auth", self.0)
     }
 
-    /// The server, and pod, of that number.
+    /// The name of the shard with this ordinal, which is also the name of its storage pod.
     #[must_use]
     pub fn server(self, ordinal: i32) -> String {
         format!("{}-{ordinal}", self.0)
     }
 
-    /// The number of the server of that name, if a ring can have one of that number.
+    /// Parses the ordinal from a shard's name. Returns `None` if the name belongs to another
+    /// cluster or the ordinal is out of range.
     #[must_use]
     pub fn ordinal(self, server: &str) -> Option<i32> {
         let digits = server.strip_prefix(self.0)?.strip_prefix('-')?;
@@ -110,21 +110,21 @@ impl Names<'_> {
         ((0..MAX_SERVERS).contains(&ordinal) && self.server(ordinal) == server).then_some(ordinal)
     }
 
-    /// The server whose volume claim has that name.
+    /// Returns the name of the shard that a PVC belongs to, or `None` for an unrelated PVC.
     #[must_use]
     pub fn server_of_claim(self, claim: &str) -> Option<&str> {
         let server = claim.strip_prefix(DATA_VOLUME)?.strip_prefix('-')?;
         self.ordinal(server).map(|_| server)
     }
 
-    /// Selects the pods of one kind, as text.
+    /// The label selector for a component's pods, as comma-separated `key=value` pairs.
     #[must_use]
     pub fn selector_text(self, component: Component) -> String {
         let selector = self.selector(component).into_iter();
         selector.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
     }
 
-    /// Selects the pods of one kind.
+    /// The label selector for a component's pods.
     #[must_use]
     pub fn selector(self, component: Component) -> BTreeMap<String, String> {
         BTreeMap::from([

@@ -1,4 +1,4 @@
-//! Pure. What a user may say about pods and services.
+//! Pure. The parts of the spec that customize pods and the client Service.
 #![allow(unreachable_pub, reason = "KubeSchema copies each type into a function")]
 
 use std::collections::BTreeMap;
@@ -13,16 +13,17 @@ use serde::{Deserialize, Serialize};
 
 use crate::{rules, schemas};
 
-/// Settings of the server pods.
+/// Settings for the storage pods.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeSettings {
-    /// Memory of each server for values read from disk, a plain number of bytes; 32 MiB if absent.
+    /// Size of each shard's cache for values read from disk, in bytes (an integer, not a quantity).
+    /// Defaults to 32 MiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1 << 20, max = 1_i64 << 40))]
     pub cache_bytes: Option<i64>,
-    /// Connections that each server takes at a time; 10000 if absent. A router has up to two for
-    /// each of its processors.
+    /// Maximum number of concurrent connections per shard. Defaults to 10000. Each router opens up
+    /// to two connections per CPU.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1_000, max = 1_000_000))]
     pub max_clients: Option<i64>,
@@ -31,20 +32,20 @@ pub struct NodeSettings {
     pub pod: PodSettings,
 }
 
-/// Settings of the routers.
+/// Settings for the routers.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RouterSettings {
-    /// How many routers run.
+    /// Number of router pods.
     #[serde(default = "default_router_replicas")]
     #[schemars(range(min = 1, max = 100))]
     pub replicas: i32,
-    /// Redis clients that each router takes at a time; 10000 if absent.
+    /// Maximum number of concurrent Redis clients per router. Defaults to 10000.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 1_000_000))]
     pub max_clients: Option<i64>,
-    /// Memory of each router for commands that wait and answers that clients have not read, a plain
-    /// number of bytes; 1 GiB if absent.
+    /// Memory limit per router for pending commands and unread replies, in bytes (an integer, not a
+    /// quantity). Defaults to 1 GiB.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 32 << 20, max = 1_i64 << 40))]
     pub max_clients_bytes: Option<i64>,
@@ -72,23 +73,23 @@ const fn default_router_replicas() -> i32 {
     2
 }
 
-/// What servers and routers have in common.
+/// Settings that apply to both storage pods and routers.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct PodSettings {
-    /// Requests and limits of the container.
+    /// Resource requests and limits for the container.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::resources")]
     #[x_kube(validation = rules::REQUESTS_WITHIN_LIMITS)]
     pub resources: Option<ResourceRequirements>,
-    /// Where pods may run, as in a Pod (`kubectl explain pod.spec.affinity`). Unless it has a
-    /// podAntiAffinity, pods of one kind prefer different nodes.
+    /// Scheduling affinity (see `kubectl explain pod.spec.affinity`). Unless you set
+    /// podAntiAffinity, pods of the same kind prefer different nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::optional::<Affinity>")]
     pub affinity: Option<Affinity>,
-    /// How pods are spread, as in a Pod (`kubectl explain pod.spec.topologySpreadConstraints`);
-    /// over machines and zones where possible if absent. A constraint without a label selector
-    /// gets that of its pods.
+    /// Topology spread constraints (see `kubectl explain pod.spec.topologySpreadConstraints`). By
+    /// default, pods are spread across nodes and zones if possible. A constraint without a label
+    /// selector applies to the pods of this kind.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::topology_spread")]
     #[x_kube(validation = rules::SPREAD)]
@@ -96,58 +97,59 @@ pub struct PodSettings {
     #[x_kube(validation = rules::SPREAD_POLICIES)]
     #[x_kube(validation = rules::SPREAD_ONCE)]
     pub topology_spread_constraints: Option<Vec<TopologySpreadConstraint>>,
-    /// Taints that the pods tolerate, as in a Pod (`kubectl explain pod.spec.tolerations`).
+    /// Tolerations for the pods (see `kubectl explain pod.spec.tolerations`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::tolerations")]
     #[x_kube(validation = rules::TOLERATIONS)]
     pub tolerations: Vec<Toleration>,
-    /// Labels that a machine must have.
+    /// Labels that a node must have to run the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::labels")]
     #[x_kube(validation = rules::KEYS)]
     #[x_kube(validation = rules::LABEL_VALUES)]
     pub node_selector: BTreeMap<String, String>,
-    /// The priority class of the pods.
+    /// Name of the pods' PriorityClass.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 253))]
     #[x_kube(validation = rules::PRIORITY_CLASS)]
     pub priority_class_name: Option<String>,
-    /// More labels for the pods.
+    /// Additional labels for the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::labels")]
     #[x_kube(validation = rules::KEYS)]
     #[x_kube(validation = rules::KEYS_OF_OURS)]
     #[x_kube(validation = rules::LABEL_VALUES)]
     pub labels: BTreeMap<String, String>,
-    /// More annotations for the pods.
+    /// Additional annotations for the pods.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::annotations")]
     #[x_kube(validation = rules::KEYS)]
     #[x_kube(validation = rules::KEYS_OF_OURS)]
     pub annotations: BTreeMap<String, String>,
-    /// The security context of the pods (`kubectl explain pod.spec.securityContext`). If absent,
-    /// they run as user and group 65532, which is also their fsGroup. Any value drops these three
-    /// defaults; with {} OpenShift assigns its own.
+    /// Pod security context (see `kubectl explain pod.spec.securityContext`). If unset, the user,
+    /// group and fsGroup are 65532. Setting any value removes these three defaults, so {} lets
+    /// OpenShift assign its own IDs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::optional::<PodSecurityContext>")]
     pub security_context: Option<PodSecurityContext>,
-    /// Fields that override the container's security context. By default it has no capabilities, no
-    /// privilege escalation and a read-only root file system.
+    /// Overrides for the container's security context. By default, the container has no
+    /// capabilities, no privilege escalation and a read-only root file system.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::optional::<SecurityContext>")]
     pub container_security_context: Option<SecurityContext>,
-    /// More environment variables, such as RUST_LOG (`kubectl explain pod.spec.containers.env`).
+    /// Additional environment variables, such as RUST_LOG (see `kubectl explain
+    /// pod.spec.containers.env`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::env")]
     #[x_kube(validation = rules::ENV_OF_OURS)]
     pub env: Vec<EnvVar>,
-    /// More volumes, of the types configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim,
-    /// projected and secret (`kubectl explain pod.spec.volumes`).
+    /// Additional volumes (see `kubectl explain pod.spec.volumes`). The supported types are
+    /// configMap, csi, downwardAPI, emptyDir, persistentVolumeClaim, projected and secret.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::volumes")]
     #[x_kube(validation = rules::VOLUMES_OF_OURS)]
     pub volumes: Vec<Volume>,
-    /// Where the container mounts them (`kubectl explain pod.spec.containers.volumeMounts`).
+    /// Additional volume mounts (see `kubectl explain pod.spec.containers.volumeMounts`).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(schema_with = "schemas::volume_mounts")]
     pub volume_mounts: Vec<VolumeMount>,
@@ -157,10 +159,10 @@ pub struct PodSettings {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, KubeSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServiceSettings {
-    /// How it is reached.
+    /// The type of the Service.
     #[serde(rename = "type", default)]
     pub type_: ServiceType,
-    /// More annotations, as cloud load balancers want them.
+    /// Additional annotations for the Service, for example to configure a cloud load balancer.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     #[schemars(schema_with = "schemas::annotations")]
     #[x_kube(validation = rules::KEYS)]
@@ -168,7 +170,7 @@ pub struct ServiceSettings {
     pub annotations: BTreeMap<String, String>,
 }
 
-/// How a Service is reached.
+/// The type of a Service.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[allow(missing_docs)]
 pub enum ServiceType {

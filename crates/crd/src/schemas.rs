@@ -1,5 +1,5 @@
-//! Pure. Schemas of what Kubernetes types leave open. The bounds keep the rules within the cost
-//! that the API server allows.
+//! Pure. OpenAPI schemas for the embedded Kubernetes types. They add size limits, which keep the
+//! CEL rules within the API server's cost budget.
 
 use k8s_openapi::api::core::v1::{
     EnvVar, Toleration, TopologySpreadConstraint, Volume, VolumeMount,
@@ -10,15 +10,15 @@ use serde_json::{Value, json};
 use crate::ImagePullPolicy;
 use crate::rules::{self, Rule};
 
-/// Entries of a map that a user gives.
+/// Limit on user-supplied labels, annotations and node selectors.
 const MAX_MAP_ENTRIES: u32 = 64;
-/// Kinds of resources, such as cpu and memory.
+/// Limit on resource names, such as cpu and memory.
 const MAX_RESOURCES: u32 = 16;
 const MAX_TOLERATIONS: u32 = 32;
 const MAX_SPREAD_CONSTRAINTS: u32 = 8;
-/// Environment variables, volumes, and mounts.
+/// Limit on environment variables, on volumes and on volume mounts.
 const MAX_POD_ITEMS: u32 = 64;
-/// The fields of a volume that a user may set. None of them reaches the node's file system.
+/// The volume fields that a user may set. None of them gives access to the node's file system.
 const VOLUME_FIELDS: [&str; 8] = [
     "name",
     "configMap",
@@ -30,11 +30,10 @@ const VOLUME_FIELDS: [&str; 8] = [
     "secret",
 ];
 const MAX_PULL_SECRETS: u32 = 16;
-/// The name of an object.
 const MAX_NAME_LENGTH: u32 = 253;
-/// A prefix, a slash and a name.
+/// A 253-character prefix, a slash and a 63-character name.
 const MAX_LABEL_KEY_LENGTH: u32 = 317;
-/// A word such as `DoNotSchedule`, or a wrong one.
+/// Limit on enum-like strings such as `DoNotSchedule`.
 const MAX_WORD_LENGTH: u32 = 63;
 const MAX_QUANTITY_LENGTH: u32 = 32;
 const MAX_LABEL_VALUE_LENGTH: u32 = 63;
@@ -55,7 +54,7 @@ pub(crate) fn annotations(_: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Requests and limits, without the claims of devices, which a server has no use for.
+/// Requests and limits. Omits `claims`, because ringkv uses no devices.
 pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
     let side = |description: &str| {
         json_schema!({
@@ -74,8 +73,8 @@ pub(crate) fn resources(_: &mut SchemaGenerator) -> Schema {
         "type": "object",
         "nullable": true,
         "properties": {
-            "requests": side("What a machine must have free for the pod to run there."),
-            "limits": side("What the container may use at most."),
+            "requests": side("Resources that a node must have available to run the pod."),
+            "limits": side("Maximum resources that the container may use."),
         },
     })
 }
@@ -84,7 +83,7 @@ fn json((rule, message): Rule) -> Value {
     json!({ "rule": rule, "message": message })
 }
 
-/// Not nullable: null would be told as one of the supported values.
+/// Not nullable, or the API server would list null among the supported values in its errors.
 pub(crate) fn pull_policy(generator: &mut SchemaGenerator) -> Schema {
     terse::<ImagePullPolicy>(generator)
 }
@@ -123,7 +122,7 @@ pub(crate) fn volume_mounts(generator: &mut SchemaGenerator) -> Schema {
     keyed_list(&terse::<VolumeMount>(generator), "mountPath")
 }
 
-/// A list in which the API server refuses two items with the same key, as it does in a Pod.
+/// A list in which the API server rejects duplicate keys, as it does in a Pod.
 fn keyed_list(item: &Schema, key: &str) -> Schema {
     json_schema!({
         "type": "array",
@@ -160,8 +159,8 @@ pub(crate) fn topology_spread(generator: &mut SchemaGenerator) -> Schema {
     })
 }
 
-/// Without Kubernetes' descriptions, which are most of its bytes and two clicks away:
-/// `kubectl explain pod.spec`.
+/// The schema of `T` without Kubernetes' descriptions, which make up most of its size and are
+/// available from `kubectl explain pod.spec`.
 fn terse<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
     let mut schema = generator.subschema_for::<T>().to_value();
     drop_descriptions(&mut schema);
@@ -171,7 +170,7 @@ fn terse<T: JsonSchema>(generator: &mut SchemaGenerator) -> Schema {
 fn drop_descriptions(value: &mut Value) {
     match value {
         Value::Object(map) => {
-            // A property of that name is an object.
+            // Keep a property named `description`, whose value is a schema and not a string.
             map.retain(|key, value| key != "description" || !value.is_string());
             map.values_mut().for_each(drop_descriptions);
         }

@@ -1,4 +1,4 @@
-//! Pure. What the operator tells about a cluster.
+//! Pure. The status that the operator reports for a KvCluster.
 
 use std::collections::BTreeMap;
 
@@ -9,158 +9,160 @@ use serde::{Deserialize, Serialize};
 
 use crate::schemas;
 
-/// How things stand.
+/// The observed state of the cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-// Helm and Flux take a resource without an observed generation for one that is ready.
+// Helm and Flux treat a resource without an observed generation as ready.
 #[schemars(extend("default" = { "observedGeneration": -1 }))]
 pub struct KvClusterStatus {
-    /// The generation of the specification that this status is about; -1 before the first.
+    /// The generation of the spec that this status describes, or -1 before the first reconcile.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub observed_generation: Option<i64>,
-    /// The cluster's name for its volumes, 32 hexadecimal digits. Never changes.
+    /// The ID that ties volumes to this cluster: 32 hexadecimal digits. It never changes.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<String>,
-    /// How many server pods there are, those that join or leave included.
+    /// Number of storage pods, including those that are joining or leaving.
     #[serde(default)]
     pub replicas: i32,
-    /// How many servers serve what they own.
+    /// Number of shards that are serving their ranges.
     #[serde(default)]
     pub ready_replicas: i32,
-    /// Serving servers of those that are asked for, such as `2/3`.
+    /// Number of serving shards out of the desired number, such as `2/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ready: Option<String>,
-    /// The fewest complete copies that any server has, of those that are asked for, such as `2/3`.
+    /// The lowest number of in-sync replicas of any shard, out of the replication factor, such as
+    /// `2/3`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub copies: Option<String>,
-    /// What the cluster is doing, in a few words.
+    /// A short summary of what the cluster is doing.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub phase: Option<String>,
-    /// The size of the largest volume. `storage.size` cannot be below it.
+    /// Size of the largest volume. `storage.size` cannot be set below it.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = 32))]
     pub volume_size: Option<String>,
-    /// Selects the server pods, for an autoscaler.
+    /// Label selector for the storage pods, used by autoscalers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub selector: Option<String>,
-    /// The committed ring document. Written by the operator alone, and by compare-and-swap.
+    /// The committed ring document. Only the operator writes it, using compare-and-swap.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(schema_with = "schemas::ring")]
     pub ring: Option<serde_json::Value>,
-    /// The change of the ring that is under way.
+    /// The rebalance in progress, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rebalance: Option<RebalanceStatus>,
-    /// Each server, as last seen.
+    /// The last observed state of each shard.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub servers: Vec<ServerState>,
-    /// Volume claims that the operator is going to delete, unless their cause goes away.
+    /// PVCs that the operator will delete unless the reason for replacing them goes away.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub volume_replacements: Vec<VolumeReplacement>,
-    /// Attempts to move a pod away from another replica that have not succeeded, as
-    /// `<pod>/<node or zone>`. The operator does not repeat them.
+    /// Unsuccessful attempts to move a pod away from another replica of the same shard, as
+    /// `<pod>/<node or zone>`. The operator does not retry them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub attempted_moves: Vec<String>,
-    /// Ready, Available, Progressing, Degraded and Rebalancing; with three copies also Spread.
-    /// Reconciling and Stalled are present only while they are true.
+    /// The conditions Ready, Available, Progressing, Degraded and Rebalancing, plus Spread if
+    /// `copies` is 3. Reconciling and Stalled are present only while they are true.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(extend("x-kubernetes-list-type" = "map", "x-kubernetes-list-map-keys" = ["type"]))]
     pub conditions: Vec<Condition>,
 }
 
 impl KvClusterStatus {
-    /// The committed ring document, if there is one.
+    /// Parses the committed ring document, if there is one.
     ///
     /// # Errors
-    /// What is there is no ring document that this release reads.
+    /// Fails if `status.ring` is not a ring document that this release can read.
     pub fn ring_document(&self) -> Result<Option<RingDocument>, DocumentError> {
         let Some(ring) = &self.ring else { return Ok(None) };
         RingDocument::from_json(ring.to_string().as_bytes()).map(Some)
     }
 }
 
-/// The announcement that a volume claim will be deleted, and its pod refilled from other replicas.
+/// Advance notice that a PVC will be deleted and its replicas rebuilt from those on other pods.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct VolumeReplacement {
-    /// The name of the claim.
+    /// The name of the PVC.
     pub claim: String,
-    /// `NodeGone`, `NodeUnreachable`, `AttachFailed`, `VolumeLost` or `SharedMachine`.
+    /// Why the volume is being replaced: `NodeGone`, `NodeUnreachable`, `AttachFailed`,
+    /// `VolumeLost` or `SharedMachine`.
     pub reason: String,
-    /// The earliest time of the deletion.
+    /// The earliest time at which the PVC will be deleted.
     pub time: Time,
 }
 
-/// A change of the ring.
+/// The progress of a rebalance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RebalanceStatus {
-    /// How many servers there were.
+    /// Number of shards before the rebalance.
     pub from: i32,
-    /// How many there will be.
+    /// Number of shards after the rebalance.
     pub to: i32,
-    /// How far it is, such as `42 %`.
+    /// Percentage completed, such as `42 %`.
     pub progress: String,
     /// Keys moved so far.
     pub keys_moved: i64,
-    /// Keys to move; an estimate.
+    /// Estimated total number of keys to move.
     pub keys_total: i64,
     /// Bytes moved so far.
     pub bytes_moved: i64,
-    /// Bytes to move; an estimate.
+    /// Estimated total number of bytes to move.
     pub bytes_total: i64,
-    /// Handoffs that are not finished.
+    /// Number of unfinished handoffs.
     pub handoffs_open: i32,
 }
 
-/// One server.
+/// The observed state of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ServerState {
-    /// Its name, which is its pod's.
+    /// The name of the shard, which is also the name of its storage pod.
     pub name: String,
-    /// Its volume's incarnation.
+    /// The incarnation of the shard's data. It changes if the shard is recreated empty.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub incarnation: Option<String>,
-    /// `Member`, `Joining`, `Leaving` or `Retired`.
+    /// The shard's role in the ring: `Member`, `Joining`, `Leaving` or `Retired`.
     pub role: String,
-    /// Whether it serves what it owns.
+    /// Whether the shard is serving its ranges.
     pub ready: bool,
-    /// The share of the ring that it owns, such as `33.3 %`.
+    /// The share of the ring that the shard owns, such as `33.3 %`.
     pub share: String,
-    /// What is wrong with it.
+    /// The shard's current error, if any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
-    /// With several copies: the pod whose copy answers for it, or did so last.
+    /// For a replicated shard, the pod that runs the current or most recent leader.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub leader: Option<String>,
-    /// With several copies: how each one stands, by its pod.
+    /// For a replicated shard, the state of each replica, keyed by pod name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub copies: BTreeMap<String, String>,
 }
 
-/// The types of conditions.
+/// The condition types in a KvCluster's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConditionType {
-    /// Every point of the ring has a server that answers for it.
+    /// Every range of the ring is being served.
     Available,
-    /// The operator is bringing the cluster to its specification.
+    /// The operator is moving the cluster toward its desired state.
     Progressing,
-    /// Something is wrong that does not go away by itself, or has not yet.
+    /// The cluster has a fault that needs intervention or has not yet healed.
     Degraded,
-    /// Data moves between servers.
+    /// Data is moving between shards.
     Rebalancing,
-    /// No server has two copies on one machine or in one zone.
+    /// No shard has two replicas on the same node or in the same zone.
     Spread,
-    /// The cluster serves and is in its desired state.
+    /// The cluster is serving and is in its desired state.
     Ready,
-    /// It is not ready, and the operator is working on that or waiting. Named by kstatus.
+    /// The cluster is not ready, and the operator is working or waiting. Defined by kstatus.
     Reconciling,
-    /// It will not become ready unless a person acts. Named by kstatus.
+    /// The cluster will not become ready without manual intervention. Defined by kstatus.
     Stalled,
 }
 
 impl ConditionType {
-    /// As in `status.conditions[].type`.
+    /// Returns the name used in `status.conditions[].type`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -176,54 +178,54 @@ impl ConditionType {
     }
 }
 
-/// The reasons of conditions; docs/bad-day.md says what each one means.
+/// The reasons that conditions can carry. docs/bad-day.md explains each one.
 pub mod condition_reasons {
-    /// Available: every server serves what it owns.
+    /// Available: every shard is serving its ranges.
     pub const ALL_ARCS_SERVED: &str = "AllArcsServed";
-    /// Available is false: some servers do not answer.
+    /// Not Available: some shards are not responding.
     pub const SERVERS_UNAVAILABLE: &str = "ServersUnavailable";
-    /// Available is false: no router answers clients.
+    /// Not Available: no router is serving clients.
     pub const ROUTERS_UNAVAILABLE: &str = "RoutersUnavailable";
-    /// Available is false, Progressing: the first ring is being made.
+    /// Progressing and not Available: the initial ring is being created.
     pub const BOOTSTRAPPING: &str = "Bootstrapping";
-    /// Nothing is left to do.
+    /// The cluster is in its desired state.
     pub const AS_SPECIFIED: &str = "AsSpecified";
-    /// Progressing: servers join or leave.
+    /// Progressing: shards are joining or leaving.
     pub const SCALING: &str = "Scaling";
-    /// Progressing: pods are replaced, one at a time, by those of the current specification.
+    /// Progressing: a rolling update is replacing the pods one at a time.
     pub const ROLLING: &str = "Rolling";
-    /// Progressing: a server pod is on its way back.
+    /// Progressing: a storage pod is restarting.
     pub const RESTARTING: &str = "Restarting";
-    /// Progressing: volumes are growing.
+    /// Progressing: volumes are being expanded.
     pub const GROWING_VOLUMES: &str = "GrowingVolumes";
-    /// Degraded: volumes do not get the size that is asked for; the message says why.
+    /// Degraded: volumes cannot be expanded to the requested size. The message has the cause.
     pub const VOLUMES_CANNOT_GROW: &str = "VolumesCannotGrow";
-    /// Progressing is false, Degraded: something has to happen first; the message says what.
+    /// Degraded and not Progressing: the operator is waiting for what the message describes.
     pub const BLOCKED: &str = "Blocked";
-    /// Progressing is false: `spec.paused`.
+    /// Not Progressing: `spec.paused` is set.
     pub const PAUSED: &str = "Paused";
-    /// Degraded: a volume is gone with data that only it had.
+    /// Degraded: a volume that held the only replica of some data is lost.
     pub const DATA_LOST: &str = "DataLost";
-    /// Degraded: a server cannot read some of its data; the message says which file.
+    /// Degraded: a shard cannot read some of its data. The message names the file.
     pub const DATA_UNREADABLE: &str = "DataUnreadable";
-    /// Degraded: the specification cannot be carried out; the message says why.
+    /// Degraded: the spec cannot be applied. The message has the cause.
     pub const INVALID_SPEC: &str = "InvalidSpec";
-    /// Degraded: the API server refused something; the message says what.
+    /// Degraded: the API server rejected a request. The message has the details.
     pub const RECONCILE_FAILED: &str = "ReconcileFailed";
-    /// Progressing: copies are made, moved or deleted.
+    /// Progressing: replicas are being created, moved or deleted.
     pub const COPYING: &str = "Copying";
-    /// Degraded: a copy is missing or not well, and the others serve.
+    /// Degraded: a replica is missing or unhealthy, but its shard is still serving.
     pub const COPIES_MISSING: &str = "CopiesMissing";
     /// Degraded: a pod cannot reach its volume, and other pods have taken over its replicas.
     pub const VOLUME_UNREACHABLE: &str = "VolumeUnreachable";
-    /// Spread: the copies of each server are apart.
+    /// Spread: the replicas of each shard are on different nodes and in different zones.
     pub const APART: &str = "Apart";
-    /// Degraded, and Spread is false: the loss of one machine would stop a server.
+    /// Degraded and not Spread: losing one node would make a shard unavailable.
     pub const SHARED_MACHINE: &str = "SharedMachine";
-    /// Spread is false: the loss of one zone would stop a server.
+    /// Not Spread: losing one zone would make a shard unavailable.
     pub const SHARED_ZONE: &str = "SharedZone";
-    /// Rebalancing: data moves.
+    /// Rebalancing: data is moving between shards.
     pub const MOVING: &str = "Moving";
-    /// Rebalancing is false.
+    /// Not Rebalancing: no data is moving.
     pub const AT_REST: &str = "AtRest";
 }

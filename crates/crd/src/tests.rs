@@ -1,5 +1,5 @@
-//! Pure. What the API server accepts and refuses, found out without one. The end-to-end tests give
-//! the same manifests to a real one.
+//! Pure. Checks which manifests the CRD accepts and rejects, without an API server. The end-to-end
+//! tests submit the same manifests to a real one.
 
 mod accessors;
 mod bounds;

@@ -1,9 +1,9 @@
-//! The oldest supported version of Kubernetes is named in several places, and they agree.
+//! Checks that every file that names the oldest supported Kubernetes version names the same one.
 
 use std::fs;
 use std::path::Path;
 
-/// The types of `k8s-openapi` are of this version.
+/// The version whose `k8s-openapi` types are compiled in.
 const OLDEST: &str = "1.33";
 
 fn read(path: &str) -> String {
@@ -21,6 +21,6 @@ fn every_place_names_the_same_versions_of_kubernetes() {
         ("charts/ringkv/README.md", range),
         (".github/workflows/e2e.yml", format!("node: v{OLDEST}.")),
     ] {
-        assert!(read(file).contains(&says), "{file} does not say {says:?}");
+        assert!(read(file).contains(&says), "{file} does not contain {says:?}");
     }
 }

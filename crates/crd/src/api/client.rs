@@ -1,4 +1,4 @@
-//! Shell. A client of the API server that is made when it is first needed.
+//! Shell. A Kubernetes client that is created on first use.
 
 use hyper::Uri;
 use kube::client::ClientBuilder;
@@ -7,26 +7,26 @@ use tokio::sync::OnceCell;
 
 use crate::api::TimeLimitLayer;
 
-/// Made from the service account of the pod, or from the file that KUBECONFIG names. Making it
-/// reads files and sends nothing, and is tried again until it works.
+/// A client configured from the pod's service account or from `KUBECONFIG`. Creating it reads files
+/// but sends no request. If creation fails, the next use tries again.
 #[derive(Default)]
 pub struct LazyClient {
-    /// Where the API server is, where it is not found out.
+    /// Overrides the inferred address of the API server.
     url: Option<Uri>,
     made: OnceCell<Client>,
 }
 
 impl LazyClient {
-    /// A client without a name, of the API server at this URL: for tests and tools.
+    /// Creates an unauthenticated client for the API server at `url`, for tests and tools.
     #[must_use]
     pub fn at(url: Uri) -> Self {
         Self { url: Some(url), made: OnceCell::new() }
     }
 
-    /// The client. It belongs to the runtime in which it is first asked for.
+    /// Returns the client, which is tied to the Tokio runtime that first calls this method.
     ///
     /// # Errors
-    /// There is neither a service account nor a KUBECONFIG that can be used.
+    /// Fails if there is neither a usable service account nor a usable kubeconfig.
     pub async fn get(&self) -> Result<&Client, Error> {
         let make = async || {
             let config = match &self.url {

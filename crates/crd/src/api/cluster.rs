@@ -1,4 +1,4 @@
-//! Pure. Which KvCluster, and the ring document in it.
+//! Pure. Identifies a KvCluster and extracts its ring document.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,19 +7,19 @@ use crate::{KvCluster, KvClusterStatus};
 use kube::core::{ApiResource, DynamicObject};
 use ring::{DocumentError, RingDocument};
 
-/// The longest name of a namespace or of an object, as Kubernetes bounds it.
+/// Kubernetes' limit on the length of an object name.
 const MAX_NAME_BYTES: usize = 253;
 
-/// A KvCluster: `namespace/name`.
+/// The namespaced name of a KvCluster, written as `namespace/name`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ClusterName {
-    /// Its namespace.
+    /// The namespace of the KvCluster.
     pub namespace: String,
-    /// Its name.
+    /// The name of the KvCluster.
     pub name: String,
 }
 
-/// A text names no KvCluster.
+/// The input is not a valid `namespace/name` pair.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0:?} is not of the form <namespace>/<name>, such as default/demo")]
 pub struct ClusterNameError(String);
@@ -47,33 +47,33 @@ impl fmt::Display for ClusterName {
     }
 }
 
-/// Why a KvCluster gives no ring document.
+/// The ring document cannot be read from a KvCluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RingError {
-    /// The operator has not written one yet.
+    /// The operator has not written a ring document yet.
     #[error("KvCluster {0} has no ring document yet; the operator writes it into status.ring")]
     None(ClusterName),
-    /// What is there is not understood.
+    /// `status.ring` is not a ring document that this release can read.
     #[error("status.ring of KvCluster {cluster}: {source}; run the same release everywhere")]
     Invalid {
-        /// Whose.
+        /// The affected KvCluster.
         cluster: ClusterName,
-        /// What is wrong with it.
+        /// The reason why the document was rejected.
         source: DocumentError,
     },
 }
 
-/// What the API server calls KvClusters.
+/// Returns the type information needed to access KvClusters as dynamic objects.
 #[must_use]
 pub fn api_resource() -> ApiResource {
     ApiResource::erase::<KvCluster>(&())
 }
 
-/// The committed ring document. Nothing else of the object is looked at, so that a newer operator
-/// may write what this release does not know.
+/// Extracts the committed ring document. The rest of the object is ignored, so a newer operator can
+/// write fields that this release does not understand.
 ///
 /// # Errors
-/// There is none, or it is not understood.
+/// Fails if the ring document is missing or invalid.
 pub fn committed_ring(
     cluster: &ClusterName,
     object: &DynamicObject,
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_named_with_its_namespace() {
+    fn cluster_name_requires_a_namespace() {
         assert_eq!(demo(), ClusterName { namespace: "apps".into(), name: "demo".into() });
         assert_eq!(demo().to_string(), "apps/demo");
         let long = "x".repeat(MAX_NAME_BYTES);
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_ring_of_an_object_is_read() {
+    fn fields_other_than_the_ring_are_ignored() {
         let read = |data: serde_json::Value| {
             let object = DynamicObject::new("demo", &api_resource()).data(data);
             committed_ring(&demo(), &object).map_err(|error| error.to_string())

@@ -1,4 +1,4 @@
-//! Pure. Where the server pods are, from the endpoints of their Service.
+//! Pure. Finds the addresses of the storage pods in the EndpointSlices of their Service.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -7,22 +7,22 @@ use std::sync::Arc;
 
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointSlice};
 
-/// The most pods that are looked at: members, and as many that come or go.
+/// Limit on tracked storage pods: a full ring, plus as many pods that are joining or leaving.
 pub const MAX_SERVER_PODS: usize = 2 * ring::MAX_MEMBERS;
 
-/// One of them.
+/// The address and readiness of a storage pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ServerPod {
-    /// Where it is.
+    /// The pod's IP address.
     pub address: IpAddr,
-    /// Whether Kubernetes says that it can serve.
+    /// Whether Kubernetes reports the endpoint as serving.
     pub is_serving: bool,
 }
 
-/// Which of several endpoints of one name is meant, as while a pod moves: the greatest.
+/// Orders endpoints with the same hostname, as happens while a pod moves. The highest rank wins.
 type Rank = (bool, bool, bool, bool, Reverse<IpAddr>);
 
-/// The pods by name.
+/// Returns the storage pods by name, at most [`MAX_SERVER_PODS`] of them.
 #[must_use]
 pub fn server_pods(slices: &[Arc<EndpointSlice>]) -> BTreeMap<String, ServerPod> {
     let mut best: BTreeMap<&str, (Rank, ServerPod)> = BTreeMap::new();

@@ -1,7 +1,7 @@
-//! Shell. A time limit on every request to the API server.
+//! Shell. A Tower layer that puts a timeout on every request to the API server.
 //!
-//! An API server, or a load balancer before it, may take a request and never answer. Whoever waits
-//! for that does nothing else, so every client has this layer.
+//! The API server, or a load balancer in front of it, may accept a request and never respond. That
+//! would block the caller forever, so every client uses this layer.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -12,17 +12,16 @@ use hyper::body::{Body, Bytes};
 use hyper::{Request, Response};
 use tower::{BoxError, Layer, Service};
 
-/// How long an answer may take, from the request to its last byte, with all attempts where the
-/// client makes several. A watch has to begin within it; how long it may be silent then is up to
-/// whoever watches.
+/// Timeout from sending a request to the last byte of the response, including the client's retries.
+/// For a watch it covers only the response headers; the caller must detect an idle stream.
 pub const ANSWER_WITHIN: Duration = Duration::from_secs(10);
 
-/// A request that was not answered in time. What it asked for may have been done.
+/// A request timed out. It may still have taken effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("no answer within {} s", .0.as_secs_f32())]
+#[error("no response within {} s", .0.as_secs_f32())]
 pub struct Unanswered(pub Duration);
 
-/// Gives a client the time limit.
+/// Wraps a client's service in a [`TimeLimit`].
 #[derive(Clone, Copy, Debug)]
 pub struct TimeLimitLayer(Duration);
 
@@ -40,7 +39,7 @@ impl<S> Layer<S> for TimeLimitLayer {
     }
 }
 
-/// A service whose every answer comes in time, or is an error.
+/// A service that fails with [`Unanswered`] if the inner service does not respond in time.
 #[derive(Clone, Debug)]
 pub struct TimeLimit<S> {
     inner: S,
@@ -97,7 +96,7 @@ mod tests {
 
     const LIMIT: Duration = Duration::from_millis(20);
 
-    /// Of an API server that never answers, or never ends its answer.
+    /// A client of an API server that either never responds or never finishes the response body.
     fn client(answers: bool) -> Client {
         let service = service_fn(move |_: Request<kube::client::Body>| async move {
             if !answers {
@@ -115,7 +114,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn neither_a_silent_server_nor_an_endless_answer_holds_anybody_up() {
+    async fn missing_response_and_endless_body_time_out() {
         for answers in [false, true] {
             let result = client(answers).request_text(get("/api/v1/pods")).await;
             let Err(Error::Service(error)) = result else { panic!("{result:?}") };
@@ -124,7 +123,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_watch_has_to_begin_in_time_and_may_go_on() {
+    async fn watch_times_out_only_before_its_headers() {
         let watch = "/api/v1/pods?limit=5&watch=true";
         let request = || get(watch).map(Into::into);
         assert!(client(false).send(request()).await.is_err());

@@ -1,10 +1,10 @@
-//! Pure. What operator, nodes and routers ask a resource for.
+//! Pure. Tests for object names and the KvCluster accessors.
 
 use crate::names::{Component, Names};
 use crate::{AcceptedLoss, ConditionType, KvCluster, KvClusterSpec, KvClusterStatus};
 
 #[test]
-fn names_of_the_parts_of_a_cluster() {
+fn selectors_and_pvc_names_derive_from_the_cluster_name() {
     let selector = "app.kubernetes.io/component=node,ringkv.dev/cluster=demo";
     assert_eq!(Names("demo").selector_text(Component::Node), selector);
     assert_eq!(Names("demo").server_of_claim("data-demo-2"), Some("demo-2"));
@@ -14,15 +14,15 @@ fn names_of_the_parts_of_a_cluster() {
 }
 
 #[test]
-fn a_condition_that_was_never_told_is_none() {
+fn unreported_condition_is_none() {
     assert!(KvClusterStatus::default().condition(ConditionType::Available).is_none());
 }
 
 #[test]
-fn accepted_losses_are_told_apart() {
+fn data_loss_annotation_is_parsed() {
     let id = "0123456789abcdef0123456789abcdef";
     let parsed = |value: &str| {
-        let spec: KvClusterSpec = serde_json::from_str("{}").expect("all has defaults");
+        let spec: KvClusterSpec = serde_json::from_str("{}").expect("every field has a default");
         let mut cluster = KvCluster::new("demo", spec);
         let annotation = (crate::ACCEPT_DATA_LOSS.to_owned(), value.to_owned());
         cluster.metadata.annotations = Some([annotation].into());

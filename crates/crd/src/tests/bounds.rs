@@ -1,8 +1,9 @@
-//! Pure. The bounds of a structural schema, as far as ours uses them, in the API server's words.
+//! Pure. Validates the structural schema constraints that the CRD uses, with the same messages as
+//! the API server.
 
 use serde_json::Value;
 
-/// What is wrong with a value, and with its parts.
+/// Returns the constraints that `value` or any nested value violates.
 pub(super) fn violations(schema: &Value, value: &Value) -> Vec<String> {
     if value.is_null() && schema["nullable"] == true {
         return Vec::new();

@@ -1,6 +1,8 @@
-//! Shell. The schema, and the manifests in tests/good and tests/bad. The first line of each is a
-//! comment: what a bad one is told. Where there are several documents, each one updates the one
-//! before it, and it is the last one that is refused.
+//! Shell. Loads the schema and the manifests in tests/good and tests/bad.
+//!
+//! Each manifest starts with a comment. In a bad manifest, that comment is a fragment of the
+//! expected error. If a file has several documents, each updates the previous one, and only the
+//! last is rejected.
 
 use std::fs;
 use std::path::Path;
@@ -11,7 +13,7 @@ use serde_json::Value;
 pub(super) struct Manifest {
     pub(super) file: String,
     pub(super) says: String,
-    /// As the API server sees them: with defaults.
+    /// The documents with defaults applied, as the API server validates them.
     pub(super) documents: Vec<Value>,
 }
 
@@ -20,7 +22,7 @@ pub(super) fn schema() -> Value {
     definition["spec"]["versions"][0]["schema"]["openAPIV3Schema"].clone()
 }
 
-/// The values of every field of that name, wherever it is, each with its path.
+/// Recursively collects the path and value of every field called `name`.
 pub(super) fn find(value: &Value, name: &str, path: &str, found: &mut Vec<(String, Value)>) {
     for (key, inner) in value.as_object().into_iter().flatten() {
         if key == name {
@@ -45,7 +47,8 @@ pub(super) fn manifests(folder: &str) -> Vec<Manifest> {
             documents: documents.iter().map(|one| apply_defaults(&schema, one)).collect(),
         }
     };
-    let all: Vec<Manifest> = fs::read_dir(folder).expect("the folder is there").map(read).collect();
+    let all: Vec<Manifest> =
+        fs::read_dir(folder).expect("the directory exists").map(read).collect();
     assert!(all.len() > 3, "{}", all.len());
     all
 }

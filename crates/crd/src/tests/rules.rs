@@ -1,4 +1,4 @@
-//! Shell. The CEL rules, and the bounds of the schema, against the manifests.
+//! Shell. Runs the CEL rules and the schema constraints against the test manifests.
 
 use kube::core::cel::Validator;
 use serde_json::Value;
@@ -6,8 +6,8 @@ use serde_json::Value;
 use super::bounds;
 use super::manifests::{Manifest, find, manifests, schema};
 
-/// What the API server would say about each document: nothing, or why it is refused. As there, the
-/// rules are not looked at where the schema already fails.
+/// Returns the validation errors of each document. Like the API server, it skips the CEL rules if
+/// the document already violates the schema.
 fn refusals(schema: &Value, manifest: &Manifest) -> Vec<Vec<String>> {
     let mut previous = None;
     let refusals = manifest.documents.iter().map(|document| {
@@ -33,7 +33,7 @@ fn good_manifests_are_accepted() {
 }
 
 #[test]
-fn bad_manifests_are_refused_for_one_reason_that_says_what_to_change() {
+fn bad_manifests_fail_with_exactly_the_expected_error() {
     let schema = schema();
     for manifest in manifests("bad") {
         let mut refusals = refusals(&schema, &manifest);
@@ -54,6 +54,6 @@ fn every_rule_has_a_bad_manifest() {
     for rule in rules {
         let message = rule["message"].as_str().expect("a message");
         assert!(bad.iter().any(|manifest| message.contains(&manifest.says)), "{message}");
-        assert!(!message.contains('\n'), "the API server refuses line breaks: {message}");
+        assert!(!message.contains('\n'), "the API server rejects line breaks: {message}");
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. The types read what the schema accepts, and the schema accepts what they write.
+//! Shell. Checks that the Rust types and the schema agree.
 
 use kube::core::cel::{apply_defaults, validate_cel};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use super::manifests::{find, manifests, schema};
 use crate::KvCluster;
 
 #[test]
-fn what_is_accepted_can_be_read_and_written_again() {
+fn valid_manifests_round_trip() {
     let schema = schema();
     for manifest in manifests("good") {
         for document in &manifest.documents {
@@ -39,7 +39,7 @@ fn defaults_of_the_schema_are_those_of_the_types() {
 }
 
 #[test]
-fn the_whole_schema_prunes_but_for_the_ring() {
+fn only_the_ring_preserves_unknown_fields() {
     let mut open = Vec::new();
     find(&schema(), "x-kubernetes-preserve-unknown-fields", "", &mut open);
     let paths: Vec<&str> = open.iter().map(|(path, _)| &**path).collect();
@@ -47,21 +47,21 @@ fn the_whole_schema_prunes_but_for_the_ring() {
 }
 
 #[test]
-fn the_definition_fits_the_annotation_of_kubectl_apply() {
+fn crd_fits_in_the_last_applied_annotation() {
     let bytes = serde_json::to_vec(&crate::definition()).expect("JSON").len();
     assert!(bytes < 256 << 10, "{bytes}");
 }
 
 #[test]
-fn the_bounds_are_those_of_the_ring() {
+fn schema_limits_match_the_ring_limits() {
     let spec = &schema()["properties"]["spec"]["properties"];
     assert_eq!(spec["replicas"]["maximum"].as_f64(), Some(ring::MAX_MEMBERS as f64));
     assert_eq!(spec["virtualNodes"]["maximum"].as_f64(), Some(ring::MAX_VIRTUAL_NODES.into()));
 }
 
 #[test]
-fn a_new_resource_is_not_taken_for_a_reconciled_one() {
+fn new_resource_does_not_appear_reconciled() {
     let defaulted = apply_defaults(&schema(), &json!({ "spec": {} }));
     assert_eq!(defaulted["status"]["observedGeneration"], -1);
-    assert_eq!(defaulted["spec"].get("copies"), None, "a default would lower it when it is absent");
+    assert_eq!(defaulted["spec"].get("copies"), None, "a default would lower an omitted value");
 }

@@ -1,4 +1,4 @@
-# the operator writes the Secrets
+# are managed by the operator
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

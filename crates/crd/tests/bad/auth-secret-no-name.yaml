@@ -1,4 +1,4 @@
-# auth.existingSecret is the name of a Secret
+# auth.existingSecret must be the name of a Secret
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

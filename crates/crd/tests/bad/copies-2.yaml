@@ -1,4 +1,4 @@
-# copies is 1 or 3
+# copies must be 1 or 3
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# three copies need three servers
+# needs at least 3 storage pods
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# each of imagePullSecrets names a Secret
+# each entry of imagePullSecrets must name a Secret
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

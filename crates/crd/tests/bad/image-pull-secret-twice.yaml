@@ -1,4 +1,4 @@
-# names a Secret twice
+# lists a Secret twice
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

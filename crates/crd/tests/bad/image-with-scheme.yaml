@@ -1,4 +1,4 @@
-# image is a reference
+# image must be a reference
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

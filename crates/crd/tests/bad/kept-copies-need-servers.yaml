@@ -1,4 +1,4 @@
-# the cluster keeps its three copies
+# the cluster keeps its replication factor of 3
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# a key is a name of at most 63
+# a key must consist of at most 63
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# are the operator's
+# are reserved for the operator: use your own prefix
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

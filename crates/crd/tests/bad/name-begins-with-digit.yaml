@@ -1,4 +1,4 @@
-# at most 40 characters, small letters
+# at most 40 characters, contain only lowercase letters
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

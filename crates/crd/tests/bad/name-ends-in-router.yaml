@@ -1,4 +1,4 @@
-# endings -nodes and -router are taken
+# suffixes -nodes and -router are reserved
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# the value of a label is empty, or
+# a label value must be empty or
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# placement cannot change
+# placement is immutable
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# priorityClassName is the name of a PriorityClass
+# priorityClassName must be the name of a PriorityClass
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# memory is at least 32Mi
+# memory must be at least 32Mi
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

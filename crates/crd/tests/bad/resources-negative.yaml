@@ -1,4 +1,4 @@
-# requests and limits are quantities
+# requests and limits must be non-negative quantities
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# a request is above its limit
+# a request exceeds its limit
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# minDomains is 1 or more
+# minDomains must be at least 1
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# a topology spread constraint has a topologyKey
+# a topology spread constraint needs a topologyKey
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

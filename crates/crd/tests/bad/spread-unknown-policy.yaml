@@ -1,4 +1,4 @@
-# are Honor or Ignore
+# must be Honor or Ignore
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# storage.class cannot change
+# storage.class cannot be changed
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# storage.class is the name of a StorageClass
+# storage.class must be the name of a StorageClass
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# storage.size is a number with a suffix, such as 10Gi
+# storage.size must be a number with a unit suffix, such as 10Gi
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# storage.size is at least 64Mi
+# storage.size must be at least 64Mi
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

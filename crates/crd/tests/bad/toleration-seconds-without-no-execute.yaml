@@ -1,4 +1,4 @@
-# a toleration has operator
+# a toleration must use operator
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# virtualNodes cannot change
+# virtualNodes is immutable
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# the volumes data, internal and auth are
+# the volume names data, internal and auth are reserved
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# every bound
+# Values at their limits.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# everything by default
+# All defaults.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# every field
+# Every field is set.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# a password of our own
+# A password that the operator generates.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

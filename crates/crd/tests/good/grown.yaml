@@ -1,4 +1,4 @@
-# storage that grows, everything that may change
+# An update that expands the storage and changes the mutable fields.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

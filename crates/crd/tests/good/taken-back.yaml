@@ -1,4 +1,4 @@
-# storage that could not grow, and a size as the volumes have it
+# After a failed expansion, the size is set back to that of the volumes.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
