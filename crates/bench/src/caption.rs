@@ -1,13 +1,14 @@
-//! Pure. The conditions of runs in one sentence.
+//! Pure. Summarizes the parameters of one or more runs in a one-line caption.
 
 use crate::row::Row;
 
-/// The conditions of a run in one line.
+/// Returns a one-line summary of a run's parameters.
 pub fn of_row(row: &Row) -> String {
     of_rows(std::slice::from_ref(row), "")
 }
 
-/// Conditions that all rows share; where they differ, that they do.
+/// Summarizes the parameters that all rows share, except the `swept` one. A parameter that differs
+/// between rows is shown as, for example, "several sizes".
 pub(crate) fn of_rows(rows: &[Row], swept: &str) -> String {
     let mut parts = Vec::new();
     let mut add = |name: &str, text: Option<String>| {
@@ -22,8 +23,8 @@ pub(crate) fn of_rows(rows: &[Row], swept: &str) -> String {
         _ => row.target.clone(),
     };
     add("target", shared(rows, "targets", target));
-    let servers = |row: &Row| row.servers.map(|count| count_of(count.into(), "server"));
-    add("servers", shared(rows, "servers", |row| servers(row).unwrap_or_default()));
+    let servers = |row: &Row| row.servers.map(|count| count_of(count.into(), "shard"));
+    add("servers", shared(rows, "shard counts", |row| servers(row).unwrap_or_default()));
     add("clients", shared(rows, "clients", |row| count_of(row.clients.into(), "client")));
     add("pipeline", shared(rows, "pipelines", |row| format!("pipeline {}", row.pipeline)));
     add("value-size", shared(rows, "sizes", |row| format!("values of {} B", row.value_size)));
@@ -67,7 +68,7 @@ fn shared(rows: &[Row], plural: &str, text: impl Fn(&Row) -> String) -> Option<S
     (!first.is_empty()).then_some(first)
 }
 
-/// A count with its noun.
+/// Formats a count followed by a singular or plural noun.
 pub(crate) fn count_of(count: u64, noun: &str) -> String {
     format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
 }
@@ -78,7 +79,7 @@ mod tests {
     use crate::row::Row;
 
     #[test]
-    fn a_caption_has_what_is_the_same_and_says_what_is_not() {
+    fn caption_lists_shared_parameters_and_flags_differing_ones() {
         let row = Row {
             version: "0.1.0".into(),
             date: "2026-11-28T01:02:03Z".into(),

@@ -1,4 +1,4 @@
-//! Shell. One client: sends, waits for answers, and comes back when its connection is lost.
+//! Shell. One benchmark client: sends requests, reads replies and reconnects after a failure.
 
 use std::cell::RefCell;
 use std::io;
@@ -19,12 +19,11 @@ use crate::tally::Tally;
 use crate::values::Pool;
 use crate::workload::Workload;
 
-/// Between two attempts to connect again.
 const RECONNECT_PAUSE: Duration = Duration::from_millis(20);
-/// The kind of errors of an open loop's requests that were not sent in time.
+/// The error kind for open-loop requests that could not be sent before the deadline.
 const NOT_SENT: &str = "not-sent";
 
-/// What all clients of a run share.
+/// The state that all clients of a run share.
 pub(crate) struct Run {
     pub(crate) plan: Plan,
     pub(crate) addresses: Vec<SocketAddr>,
@@ -32,7 +31,7 @@ pub(crate) struct Run {
     pub(crate) clock: SystemClock,
     pub(crate) progress: Arc<Progress>,
     pub(crate) pool: Arc<Pool>,
-    /// No other run has it.
+    /// Uniquely identifies the run.
     pub(crate) number: u64,
 }
 
@@ -43,22 +42,21 @@ impl Run {
     }
 }
 
-/// A connected client.
 pub(crate) struct Client {
     number: u32,
     run: Arc<Run>,
     workload: Workload,
     connection: Connection,
     out: BytesMut,
-    /// The moment from which times count.
+    /// The start of the current phase, from which all times are measured.
     begin: Duration,
 }
 
 impl Client {
-    /// The client of this number.
+    /// Connects the client with the given index.
     ///
     /// # Errors
-    /// As of [`Connection::open`].
+    /// Fails if [`Connection::open`] does.
     pub(crate) async fn connect(run: &Arc<Run>, number: u32) -> io::Result<Self> {
         let workload = Workload::new(&run.plan, number, Arc::clone(&run.pool), run.number);
         let connection = run.connect().await?;
@@ -66,10 +64,10 @@ impl Client {
         Ok(Self { number, run, workload, connection, out, begin })
     }
 
-    /// Does its part of a phase, which begins then.
+    /// Runs this client's share of a phase that starts at the given time.
     ///
     /// # Errors
-    /// The target is gone for longer than a connection may take to be made.
+    /// Fails if the target stays unreachable for longer than the connect timeout.
     pub(crate) async fn work(
         &mut self,
         phase: Phase,
@@ -107,7 +105,7 @@ impl Client {
                 self.come_back(error, task.end, tally).await?;
             }
         }
-        // What did not get to the target in time, or not back, counts as errors.
+        // Requests that were not sent or got no reply before the deadline count as errors.
         let (now, mut tally) = (self.now(), tally.borrow_mut());
         self.workload.lose(now, &mut tally);
         if task.schedule.is_some() && sent < task.requests {
@@ -116,8 +114,8 @@ impl Client {
         Ok(())
     }
 
-    /// Sends what is to be sent, and waits until something has come or is due. The pacer is that of
-    /// an open loop that may send more.
+    /// Flushes buffered requests, then waits for a reply or for the next scheduled send. `pacer` is
+    /// set only in an open loop that is allowed to send more.
     #[inline]
     async fn exchange(
         &mut self,
@@ -143,7 +141,7 @@ impl Client {
 
     #[inline]
     async fn flush(&mut self, tally: &RefCell<Tally>) -> io::Result<()> {
-        // The time of an open loop begins with its schedule, not with what was late.
+        // An open loop measures from the scheduled time, even if the request is sent late.
         let mut start = Duration::ZERO;
         if self.run.plan.rate.is_none() {
             start = self.now();
@@ -158,7 +156,7 @@ impl Client {
         Ok(())
     }
 
-    /// Takes in the answers that have come.
+    /// Processes all replies received so far.
     #[inline]
     fn take_in(&mut self, tally: &RefCell<Tally>) -> io::Result<()> {
         let (now, mut tally) = (self.now(), tally.borrow_mut());
@@ -171,7 +169,7 @@ impl Client {
         Ok(())
     }
 
-    /// Counts the requests that are lost with the connection, and makes another before `end`.
+    /// Counts the in-flight requests as errors and tries to reconnect until `end`.
     async fn come_back(
         &mut self,
         mut error: io::Error,
@@ -200,7 +198,7 @@ impl Client {
         Ok(())
     }
 
-    /// The time since the begin.
+    /// Time since the start of the phase.
     #[inline]
     fn now(&self) -> Duration {
         self.run.clock.monotonic().saturating_sub(self.begin)

@@ -1,4 +1,4 @@
-//! Shell. One connection to the target.
+//! Shell. A RESP connection to the benchmark target.
 
 use std::future::poll_fn;
 use std::io;
@@ -13,12 +13,11 @@ use resp::{Limits, ReplyDecoder};
 use shard_api::Secret;
 use tokio::io::{AsyncReadExt, AsyncWrite as _};
 
-/// How much is read at a time.
 const READ_BYTES: usize = 16 * 1024;
-/// A larger reply than that is none of a server: values are at most 16 MiB.
+/// Values are at most 16 MiB, so a larger reply than this indicates a broken server.
 const MAX_REPLY_BYTES: usize = 64 * 1024 * 1024;
 
-/// A connection, and what has come of the next reply.
+/// A connection with its buffer of undecoded reply bytes.
 #[derive(Debug)]
 pub(crate) struct Connection {
     stream: TcpStream,
@@ -27,11 +26,11 @@ pub(crate) struct Connection {
 }
 
 impl Connection {
-    /// Connects and gives the password, if there is one.
+    /// Connects and authenticates, if a password is given.
     ///
     /// # Errors
-    /// None of the addresses takes it in time, or the password is refused
-    /// ([`io::ErrorKind::PermissionDenied`], with the reply).
+    /// Fails if no address accepts the connection in time. A rejected password is reported as
+    /// [`io::ErrorKind::PermissionDenied`] with the server's reply.
     pub(crate) async fn open(
         addresses: &[SocketAddr],
         password: Option<&Secret>,
@@ -68,8 +67,8 @@ impl Connection {
         Err(io::Error::new(io::ErrorKind::PermissionDenied, text))
     }
 
-    /// Writes from `sent` on until all is written (true), or until something has arrived that
-    /// should be taken in first (false): a server may write before it reads on.
+    /// Writes `out` from offset `sent`. Returns true when done, or false if replies arrived that
+    /// the caller must process first: the server may not read more until its replies are consumed.
     #[inline]
     pub(crate) async fn write(&mut self, out: &[u8], sent: &mut usize) -> io::Result<bool> {
         poll_fn(|cx| {
@@ -84,7 +83,7 @@ impl Connection {
         .await
     }
 
-    /// Waits for more bytes.
+    /// Waits for more input and appends it to the buffer.
     #[inline]
     pub(crate) async fn fill(&mut self) -> io::Result<()> {
         if self.input.capacity() - self.input.len() < READ_BYTES / 4 {
@@ -96,7 +95,7 @@ impl Connection {
         }
     }
 
-    /// The next reply that is whole.
+    /// Decodes the next complete reply, if there is one.
     #[inline]
     pub(crate) fn next_reply(&mut self) -> io::Result<Option<Bytes>> {
         self.decoder.decode(&mut self.input).map_err(io::Error::other)

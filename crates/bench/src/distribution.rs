@@ -1,30 +1,29 @@
-//! Pure. Which keys are asked for: all alike, or few of them most of the time.
+//! Pure. Key distributions: uniform, or Zipfian with a few hot keys.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::random::Random;
 
-/// How the asked keys are spread over the key space.
+/// How requests are distributed over the key space.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Distribution {
-    /// All keys alike.
+    /// Every key is equally likely.
     Uniform,
-    /// The key of rank `r` (from 1) as often as `1 / r^theta`.
+    /// The key of rank `r` (starting at 1) is chosen with probability proportional to `1 /
+    /// r^theta`.
     Zipf {
-        /// The skew; YCSB's is 0.99.
+        /// The skew. YCSB uses 0.99.
         theta: f64,
     },
 }
 
-/// Of `zipf` without a number.
 const USUAL_THETA: f64 = 0.99;
-/// Less skew is none: take `uniform`.
+/// Anything lower is practically uniform.
 const MIN_THETA: f64 = 0.01;
-/// With more nearly every request is for one key.
+/// Anything higher sends nearly every request to one key.
 const MAX_THETA: f64 = 5.0;
 
-/// The text of an error says what to give.
 impl FromStr for Distribution {
     type Err = String;
 
@@ -38,14 +37,13 @@ impl FromStr for Distribution {
         let theta = theta.filter(|theta| (MIN_THETA..=MAX_THETA).contains(theta));
         theta.map(|theta| Self::Zipf { theta }).ok_or_else(|| {
             format!(
-                "`{text}` is no distribution: give `uniform`, `zipf`, or `zipf=THETA` with THETA \
-                 from {MIN_THETA} to {MAX_THETA}"
+                "`{text}` is not a valid distribution: use `uniform`, `zipf`, or `zipf=THETA` with \
+                 THETA between {MIN_THETA} and {MAX_THETA}"
             )
         })
     }
 }
 
-/// As it is read.
 impl fmt::Display for Distribution {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -55,7 +53,7 @@ impl fmt::Display for Distribution {
     }
 }
 
-/// Draws keys.
+/// Samples key numbers from a [`Distribution`].
 #[derive(Clone, Debug)]
 pub(crate) enum Sampler {
     Uniform { keys: u64 },
@@ -63,7 +61,7 @@ pub(crate) enum Sampler {
 }
 
 impl Sampler {
-    /// Draws from `0..keys`, which is not empty.
+    /// Samples from `0..keys`. A count of 0 is treated as 1.
     pub(crate) fn new(distribution: Distribution, keys: u64) -> Self {
         let keys = keys.max(1);
         match distribution {
@@ -72,7 +70,7 @@ impl Sampler {
         }
     }
 
-    /// The next key's number, from 0; the smallest are the hottest.
+    /// Returns the next key number. Under Zipf, the lowest numbers are the hottest.
     #[inline]
     pub(crate) fn draw(&self, random: &mut Random) -> u64 {
         match self {
@@ -82,15 +80,17 @@ impl Sampler {
     }
 }
 
-/// Rejection-inversion (Hörmann and Derflinger 1996): exact, without a table, for any skew.
+/// Rejection-inversion sampling (Hörmann and Derflinger, 1996). It is exact for any skew and needs
+/// no lookup table.
 #[derive(Clone, Debug)]
 pub(crate) struct Zipf {
     theta: f64,
     ranks: f64,
-    /// The integral of the hat at the left end of the first bar, and at the right of the last.
+    /// The hat function's integral at the left edge of the first bar and the right edge of the
+    /// last.
     first: f64,
     last: f64,
-    /// So close below its rank a point is under the bar for sure.
+    /// A sample at most this far below its rank is accepted without the exact test.
     squeeze: f64,
 }
 
@@ -128,18 +128,18 @@ impl Zipf {
     }
 
     fn inverse(&self, area: f64) -> f64 {
-        // Below -1 only by rounding.
+        // Only rounding errors can push this below -1.
         let t = (area * (1.0 - self.theta)).max(-1.0);
         (relative_ln_1p(t) * area).exp()
     }
 }
 
-/// `(e^x - 1) / x`, also near 0.
+/// Computes `(e^x - 1) / x` accurately, even near 0.
 fn relative_expm1(x: f64) -> f64 {
     if x.abs() > 1e-8 { x.exp_m1() / x } else { 1.0 + x / 2.0 }
 }
 
-/// `ln(1 + x) / x`, also near 0.
+/// Computes `ln(1 + x) / x` accurately, even near 0.
 fn relative_ln_1p(x: f64) -> f64 {
     if x.abs() > 1e-8 { x.ln_1p() / x } else { 1.0 - x / 2.0 }
 }
@@ -152,7 +152,7 @@ mod tests {
     use crate::random::Random;
 
     #[test]
-    fn distributions_are_read_and_written() {
+    fn distributions_round_trip() {
         for text in ["uniform", "zipf=0.99", "zipf=0.01", "zipf=1", "zipf=5"] {
             assert_eq!(text.parse::<Distribution>().expect(text).to_string(), text);
         }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn frequencies_of_zipf_are_those_of_theory() {
+    fn zipf_frequencies_match_theory() {
         const KEYS: u32 = 50;
         const DRAWS: u32 = 200_000;
         for theta in [0.5, 0.99, 1.0, 1.2, 2.5] {
@@ -182,14 +182,14 @@ mod tests {
                     (f64::from(count) - expected).powi(2) / expected
                 })
                 .sum();
-            // 49 degrees of freedom: above 85 in one of a thousand sequences.
+            // With 49 degrees of freedom, about one random sequence in a thousand exceeds 85.
             assert!(chi_square < 85.0, "theta {theta}: {chi_square}");
         }
     }
 
     proptest! {
         #[test]
-        fn draws_are_of_the_key_space(theta in 0.01..5.0, keys in 1_u64..1 << 32, seed: u64) {
+        fn samples_are_within_the_key_space(theta in 0.01..5.0, keys in 1_u64..1 << 32, seed: u64) {
             let mut random = Random::new(seed, 0);
             for distribution in [Distribution::Uniform, Distribution::Zipf { theta }] {
                 let sampler = Sampler::new(distribution, keys);

@@ -1,15 +1,15 @@
-//! Pure. Why there is no result. Each text says what to do about it.
+//! Pure. The errors that abort a benchmark run.
 
-/// See the module.
+/// A run produced no result. The message explains how to fix the cause.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// What was asked for cannot be meant.
+    /// The options are invalid.
     #[error("{0}")]
     Plan(String),
-    /// The target cannot be reached, or does not answer as it should.
+    /// The target is unreachable or misbehaves.
     #[error("{0}")]
     Target(String),
-    /// A bug of this program.
-    #[error("a thread of the client has failed; please report it")]
+    /// A client thread panicked, which is a bug in ringkv.
+    #[error("a client thread failed; please report this bug")]
     Thread,
 }

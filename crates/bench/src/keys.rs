@@ -1,16 +1,15 @@
-//! Pure. How keys are written, and which client has which.
+//! Pure. Formats keys and partitions the key space among clients.
 
 use crate::mix::Kind;
 
-/// Bytes of every key.
 pub(crate) const KEY_BYTES: usize = 16;
-/// The largest key space: its numbers fit into [`KEY_BYTES`].
+/// Limit on the size of the key space, so that every key fits in [`KEY_BYTES`].
 pub(crate) const MAX_KEYS: u64 = 1_000_000_000;
 
 const DIGITS: usize = 12;
 
-/// The key of this number for requests of a kind, as `key:000000000042`. Counters are apart from
-/// the keys of values: `INCR` of a value is an error.
+/// Formats a key, such as `key:000000000042`. Counters have their own prefix, because `INCR` fails
+/// on a non-numeric value.
 #[inline]
 pub(crate) fn key(kind: Kind, number: u64) -> [u8; KEY_BYTES] {
     let mut text = match kind {
@@ -30,24 +29,23 @@ pub(crate) fn key(kind: Kind, number: u64) -> [u8; KEY_BYTES] {
 pub(crate) struct Share {
     first: u64,
     step: u64,
-    /// How many.
+    /// The number of keys in the share.
     pub(crate) keys: u64,
 }
 
 impl Share {
-    /// All of them.
     pub(crate) const fn whole(keys: u64) -> Self {
         Self { first: 0, step: 1, keys }
     }
 
-    /// Every `clients`th: no other client's. Hot keys are spread over the clients.
+    /// Every `clients`-th key, so that shares are disjoint and hot keys are spread across clients.
     pub(crate) const fn of_client(keys: u64, client: u32, clients: u32) -> Self {
         let (client, clients) = (client as u64, clients as u64);
         let count = if client < keys { (keys - client).div_ceil(clients) } else { 0 };
         Self { first: client, step: clients, keys: count }
     }
 
-    /// The number of the share's key at this place, which is below `keys`.
+    /// Maps an index within the share, which must be below `keys`, to a key number.
     #[inline]
     pub(crate) const fn number(self, place: u64) -> u64 {
         self.first + place * self.step
@@ -62,19 +60,19 @@ mod tests {
     use crate::mix::Kind;
 
     #[test]
-    fn keys_have_their_number_and_one_length() {
+    fn keys_are_zero_padded() {
         assert_eq!(&key(Kind::Get, 42), b"key:000000000042");
         assert_eq!(&key(Kind::Incr, MAX_KEYS - 1), b"ctr:000999999999");
     }
 
     #[test]
-    fn shares_are_disjoint_and_together_all() {
+    fn shares_partition_the_key_space() {
         for (keys, clients) in [(10, 3), (3, 3), (2, 3), (1, 1), (1_000, 7)] {
             let mut seen = BTreeSet::new();
             for client in 0..clients {
                 let share = Share::of_client(keys, client, clients);
                 for place in 0..share.keys {
-                    assert!(seen.insert(share.number(place)), "twice");
+                    assert!(seen.insert(share.number(place)), "duplicate key");
                 }
             }
             assert_eq!(seen, (0..keys).collect());

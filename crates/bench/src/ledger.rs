@@ -1,21 +1,19 @@
-//! Pure. What one client knows of the keys that only it writes, and so what may be read there.
+//! Pure. Tracks one client's writes in order to verify its reads.
 //!
-//! One connection, and one client for each key: the answers come in the order of the requests, so
-//! whatever was acknowledged before an answer is the least that the answer may show. A write
-//! without an answer may take effect at any later time; its key is judged less strictly from then
-//! on.
+//! Each key is written by a single client over one connection, and replies arrive in request order.
+//! A read must therefore reflect every write acknowledged before it. A write that got no reply may
+//! take effect at any later time, so the checks on its key are relaxed from then on.
 
 use crate::tally::Violation;
 use crate::values::Stamp;
 
-/// A change of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
     Set,
     Delete,
 }
 
-/// One client's keys, by their place in its share.
+/// The expected state of one client's keys, indexed by position in its share.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     run: u64,
@@ -25,12 +23,12 @@ pub(crate) struct Ledger {
 
 #[derive(Clone, Copy, Debug, Default)]
 struct ValueState {
-    /// The number of the last change that was sent.
+    /// The sequence number of the last write sent.
     sent: u64,
-    /// The last acknowledged change; 0 before the first.
+    /// The sequence number of the last acknowledged write, or 0 if there is none.
     acknowledged: u64,
     deleted: bool,
-    /// The first change without an answer; 0 if there is none.
+    /// The sequence number of the first write with an unknown outcome, or 0 if there is none.
     unanswered: u64,
     deletion_unanswered: bool,
 }
@@ -38,12 +36,12 @@ struct ValueState {
 #[derive(Clone, Copy, Debug, Default)]
 struct CounterState {
     last: Option<i64>,
-    /// Increments without an answer that have not shown yet.
+    /// Increments with an unknown outcome that have not been observed yet.
     unanswered: i64,
 }
 
 impl Ledger {
-    /// Nothing is known of so many keys. The run is a number that no other run has.
+    /// Creates a ledger for `keys` keys in an unknown state. `run` uniquely identifies the run.
     pub(crate) fn new(run: u64, keys: usize) -> Self {
         Self {
             run,
@@ -52,7 +50,7 @@ impl Ledger {
         }
     }
 
-    /// A change is sent; the stamp for its value.
+    /// Records that a write is being sent, and returns the stamp for its value.
     pub(crate) fn change(&mut self, place: usize) -> Stamp {
         let counter = self.values.get_mut(place).map_or(0, |state| {
             state.sent += 1;
@@ -61,7 +59,7 @@ impl Ledger {
         Stamp { run: self.run, counter }
     }
 
-    /// The change of that number was answered with success.
+    /// Records that the write with sequence number `counter` succeeded.
     pub(crate) fn acknowledge(&mut self, place: usize, counter: u64, change: Change) {
         if let Some(state) = self.values.get_mut(place) {
             state.acknowledged = counter;
@@ -69,7 +67,7 @@ impl Ledger {
         }
     }
 
-    /// The change of that number got an error or no answer.
+    /// Records that the write with sequence number `counter` got an error or no reply.
     pub(crate) fn leave_open(&mut self, place: usize, counter: u64, change: Change) {
         if let Some(state) = self.values.get_mut(place) {
             if state.unanswered == 0 {
@@ -79,7 +77,7 @@ impl Ledger {
         }
     }
 
-    /// Judges what a `GET` has found.
+    /// Checks the value that a `GET` returned.
     pub(crate) fn judge_value(
         &self,
         place: usize,
@@ -101,7 +99,7 @@ impl Ledger {
         if stamp.counter < least { Err(Violation::Stale) } else { Ok(()) }
     }
 
-    /// Judges whether there may be a value, or none.
+    /// Checks that the key is allowed to exist if it was `found`, or to be missing if it was not.
     pub(crate) fn judge_presence(&self, place: usize, found: bool) -> Result<(), Violation> {
         let Some(state) = self.values.get(place) else { return Ok(()) };
         let known = state.acknowledged > 0;
@@ -113,7 +111,7 @@ impl Ledger {
         if may_be { Ok(()) } else { Err(Violation::Lost) }
     }
 
-    /// Judges and remembers what an `INCR` has answered.
+    /// Checks and records the result of an `INCR`.
     pub(crate) fn judge_increment(&mut self, place: usize, value: i64) -> Result<(), Violation> {
         let Some(state) = self.counters.get_mut(place) else { return Ok(()) };
         let Some(last) = state.last.replace(value) else { return Ok(()) };
@@ -128,7 +126,7 @@ impl Ledger {
         Ok(())
     }
 
-    /// An increment got an error or no answer.
+    /// Records that an `INCR` got an error or no reply.
     pub(crate) fn leave_increment_open(&mut self, place: usize) {
         if let Some(state) = self.counters.get_mut(place) {
             state.unanswered += 1;
@@ -147,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn anything_of_the_key_may_be_there_before_the_first_write() {
+    fn values_from_earlier_runs_are_valid_before_the_first_write() {
         let ledger = Ledger::new(RUN, 1);
         let of_another_run = Ok(Stamp { run: 1, counter: 5 });
         assert_eq!(ledger.judge_value(0, of_another_run), Ok(()));
@@ -157,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_older_than_what_was_acknowledged_may_be_read() {
+    fn reads_older_than_an_acknowledged_write_are_stale() {
         let mut ledger = Ledger::new(RUN, 1);
         for counter in 1..=3 {
             assert_eq!(ledger.change(0).counter, counter);
@@ -187,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_without_an_answer_may_take_effect_late() {
+    fn a_write_without_a_reply_may_take_effect_late() {
         let mut ledger = Ledger::new(RUN, 1);
         let counters: Vec<u64> = (0..4).map(|_| ledger.change(0).counter).collect();
         ledger.acknowledge(0, counters[0], Change::Set);
@@ -208,7 +206,7 @@ mod tests {
         assert_eq!(ledger.judge_increment(0, 42), Err(Violation::IncrementLost));
         assert_eq!(ledger.judge_increment(0, 44), Err(Violation::IncrementTwice));
         ledger.leave_increment_open(0);
-        assert_eq!(ledger.judge_increment(0, 46), Ok(()), "the open one was done");
+        assert_eq!(ledger.judge_increment(0, 46), Ok(()), "the unacknowledged one was applied");
         assert_eq!(ledger.judge_increment(0, 48), Err(Violation::IncrementTwice), "only once");
     }
 }

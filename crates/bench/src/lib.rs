@@ -1,8 +1,8 @@
-//! Shell. The measuring client: it puts a RESP server under load, times and checks the answers,
-//! and makes tables and charts of what it has seen.
+//! Shell. The client behind `ringkv bench`. It puts a RESP server under load, times and verifies
+//! the replies, and writes the results as CSV files and charts.
 //!
-//! [`run`] carries out a [`Plan`]; [`Row`] and [`timeline::IntervalRow`] are the rows of the
-//! tables; [`plot`] draws them.
+//! [`run`] executes a [`Plan`]. [`Row`] and [`timeline::IntervalRow`] are the CSV rows, and
+//! [`plot`] renders them.
 
 pub mod caption;
 mod client;

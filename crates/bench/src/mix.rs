@@ -1,18 +1,16 @@
-//! Pure. What share of the requests is of which kind.
+//! Pure. The operation mix: the share of requests that each command gets.
 
 use std::fmt;
 use std::str::FromStr;
 
 use crate::random::Random;
 
-/// What is measured apart.
+/// A benchmarked command. Each one has its own latency histogram.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
-    /// `GET`.
     Get,
-    /// `SET`.
     Set,
-    /// `INCR`, of counters beside the other keys.
+    /// `INCR`, on a separate set of keys.
     Incr,
     /// `DEL` of one key.
     Del,
@@ -20,15 +18,14 @@ pub(crate) enum Kind {
     Exists,
 }
 
-/// How many kinds there are.
 pub(crate) const KINDS: usize = 5;
 
 impl Kind {
-    /// In the order of their numbers.
+    /// All variants, in discriminant order.
     pub(crate) const ALL: [Self; KINDS] =
         [Self::Get, Self::Set, Self::Incr, Self::Del, Self::Exists];
 
-    /// As in mixes and tables.
+    /// The name used in `--mix` and in CSV columns.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
@@ -39,13 +36,12 @@ impl Kind {
         }
     }
 
-    /// Its place in [`Kind::ALL`].
+    /// The position in [`Kind::ALL`].
     pub(crate) const fn index(self) -> usize {
         self as usize
     }
 }
 
-/// The largest weight of one kind.
 const MAX_WEIGHT: u32 = 1_000_000;
 
 const NAMED: [(&str, [u32; KINDS]); 5] = [
@@ -56,7 +52,7 @@ const NAMED: [(&str, [u32; KINDS]); 5] = [
     ("write-only", [0, 100, 0, 0, 0]),
 ];
 
-/// The weights of the kinds.
+/// The relative weight of each command in a workload.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mix {
     weights: [u32; KINDS],
@@ -87,7 +83,6 @@ impl Mix {
     }
 }
 
-/// The text of an error says what to give.
 impl FromStr for Mix {
     type Err = String;
 
@@ -100,26 +95,26 @@ impl FromStr for Mix {
         for part in text.split(',') {
             let (name, weight) = part.split_once('=').ok_or_else(|| {
                 format!(
-                    "`{text}` is no mix: give read-only, read-mainly, mixed, write-mainly, \
-                     write-only, or weights as in get=70,set=25,incr=5"
+                    "`{text}` is not a valid mix: use read-only, read-mainly, mixed, write-mainly, \
+                     write-only, or weights such as get=70,set=25,incr=5"
                 )
             })?;
             let kind = Kind::ALL.into_iter().find(|kind| kind.name() == name.trim());
             let kind = kind.ok_or_else(|| {
-                format!("`{name}` in a mix is no operation: take get, set, incr, del, exists")
+                format!("unknown operation `{name}` in the mix: use get, set, incr, del or exists")
             })?;
             let weight = weight.trim().parse().ok().filter(|weight| *weight <= MAX_WEIGHT);
             let weight: u32 = weight
                 .ok_or_else(|| format!("the weight of `{name}` is not in 0..={MAX_WEIGHT}"))?;
             if weights[kind.index()].replace(weight).is_some() {
-                return Err(format!("`{name}` is in the mix twice"));
+                return Err(format!("`{name}` appears twice in the mix"));
             }
         }
         Self::new(weights.map(Option::unwrap_or_default)).ok_or_else(empty)
     }
 }
 
-/// Its name if it has one, else the weights.
+/// Prints the name of a predefined mix, or else the weights.
 impl fmt::Display for Mix {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some((name, _)) = NAMED.iter().find(|(_, weights)| *weights == self.weights) {
@@ -153,15 +148,15 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_mix_is_said() {
+    fn invalid_mixes_are_explained() {
         let too_large = format!("get={}", u64::from(MAX_WEIGHT) + 1);
         for (text, says) in [
-            ("", "`` is no mix: give read-only"),
-            ("get", "`get` is no mix"),
-            ("fetch=1", "`fetch` in a mix is no operation"),
+            ("", "`` is not a valid mix: use read-only"),
+            ("get", "`get` is not a valid mix"),
+            ("fetch=1", "unknown operation `fetch`"),
             ("get=-1", "the weight of `get`"),
             (too_large.as_str(), "the weight of `get`"),
-            ("get=1,get=1", "`get` is in the mix twice"),
+            ("get=1,get=1", "`get` appears twice in the mix"),
             ("get=0,set=0", "a weight above 0"),
         ] {
             let error = text.parse::<Mix>().expect_err(text);
@@ -171,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn kinds_come_as_often_as_they_weigh() {
+    fn frequencies_match_the_weights() {
         let mix: Mix = "get=70,set=25,incr=5".parse().expect("weights");
         let mut random = Random::new(1, 0);
         let mut counts = [0_i32; KINDS];
@@ -187,7 +182,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_mix_reads_back_as_it_is_written(weights in prop::array::uniform5(0..=MAX_WEIGHT)) {
+        fn mixes_round_trip(weights in prop::array::uniform5(0..=MAX_WEIGHT)) {
             if let Some(mix) = Mix::new(weights) {
                 prop_assert_eq!(mix.to_string().parse(), Ok(mix));
             }

@@ -1,9 +1,9 @@
-//! Pure. Numbers as spreadsheets write them: with either decimal mark, and grouped digits.
+//! Pure. Parses numbers as spreadsheets write them, with either decimal mark and grouped digits.
 
 /// Group separators that are never a decimal mark.
 const SEPARATORS: [char; 5] = [' ', '\u{a0}', '\u{202f}', '\'', '’'];
 
-/// The value of a cell if `decimal` is the decimal mark, a point or a comma.
+/// Parses a cell, given that the decimal mark is `decimal` (a point or a comma).
 pub(crate) fn parse(cell: &str, decimal: char) -> Option<f64> {
     let (whole, fraction) = cell.split_once(decimal).map_or((cell, None), |(w, f)| (w, Some(f)));
     let is_separator = |c: char| c == '.' || c == ',' || SEPARATORS.contains(&c);
@@ -21,7 +21,8 @@ pub(crate) fn parse(cell: &str, decimal: char) -> Option<f64> {
     (groups.concat() + &fraction.unwrap_or_default()).parse().ok()
 }
 
-/// The decimal mark of a file, if some cells are numbers with only that one and none contradict.
+/// Infers a file's decimal mark from its unambiguous cells. Returns `None` if there are none or
+/// they disagree.
 pub(crate) fn decimal_mark<'a>(cells: impl Iterator<Item = &'a str>) -> Option<char> {
     let marked = cells.filter(|cell| cell.contains(['.', ',']));
     let mut marks = marked.filter_map(|cell| match (parse(cell, '.'), parse(cell, ',')) {

@@ -1,4 +1,4 @@
-//! Pure. What a run has shown.
+//! Pure. The results of a benchmark run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,55 +13,55 @@ use crate::timeline::IntervalRow;
 /// The result of one run.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Outcome {
-    /// From the first request to the last answer, in seconds.
+    /// Seconds from the first request to the last reply.
     pub elapsed_s: f64,
-    /// Answers that were no errors.
+    /// The number of successful replies.
     pub operations: u64,
-    /// Of these, a second.
+    /// Successful replies per second.
     pub throughput: f64,
-    /// Of all kinds together.
+    /// Latency across all commands.
     pub latency: Latency,
-    /// Of each kind that occurred, by its name.
+    /// Latency of each command that occurred, keyed by its name.
     pub kinds: BTreeMap<&'static str, Latency>,
-    /// Error replies and lost requests.
+    /// The number of error replies and lost requests.
     pub errors: u64,
-    /// The same by the reply's code; `connection` for lost connections, `not-sent` for requests
-    /// of an open loop that could not be sent in time.
+    /// Error counts keyed by the reply's error code. `connection` counts requests lost with their
+    /// connection, and `not-sent` counts open-loop requests that could not be sent in time.
     pub error_kinds: BTreeMap<String, u64>,
-    /// Wrong answers that `--verify` found.
+    /// The number of incorrect replies that `--verify` found.
     pub violations: u64,
-    /// The same by what is wrong.
+    /// Violation counts keyed by kind.
     pub violation_kinds: BTreeMap<&'static str, u64>,
-    /// Some of them in words.
+    /// Descriptions of the first few violations.
     pub violation_examples: Vec<String>,
-    /// Bytes of requests.
+    /// Total size of the requests.
     pub bytes_sent: u64,
-    /// Bytes of replies.
+    /// Total size of the replies.
     pub bytes_received: u64,
-    /// When it began, by the clock that it was given.
+    /// When measurement started, on the monotonic clock passed to the run.
     #[serde(skip)]
     pub began: Duration,
-    /// The timeline, if it was asked for.
+    /// Per-interval results. Empty unless a timeline was requested.
     #[serde(skip)]
     pub timeline: Vec<IntervalRow>,
 }
 
-/// Latencies in microseconds.
+/// A latency distribution, in microseconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Latency {
-    /// How many.
+    /// The number of samples.
     pub operations: u64,
-    /// The shortest.
+    /// The minimum.
     pub min_us: f64,
-    /// Half are at most so long.
+    /// The median.
     pub p50_us: f64,
-    /// 90 of 100 are.
+    /// The 90th percentile.
     pub p90_us: f64,
-    /// 99 of 100 are.
+    /// The 99th percentile.
     pub p99_us: f64,
-    /// 999 of 1000 are.
+    /// The 99.9th percentile.
     pub p999_us: f64,
-    /// The longest.
+    /// The maximum.
     pub max_us: f64,
 }
 
@@ -125,7 +125,7 @@ mod tests {
     use crate::tally::Tally;
 
     #[test]
-    fn an_outcome_sums_up_a_tally() {
+    fn result_summarizes_the_measurements() {
         let mut tally = Tally::new(None);
         tally.note_send(Duration::ZERO, 10);
         for number in 1..=1_000_u64 {

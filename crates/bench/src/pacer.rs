@@ -1,4 +1,4 @@
-//! Shell. Wakes a client at an even pace, finer than the milliseconds of the runtime's timers.
+//! Shell. A periodic timer for open-loop clients, with finer resolution than Tokio's millisecond.
 
 use std::io;
 use std::time::Duration;
@@ -8,7 +8,6 @@ pub(crate) use kernel::Pacer;
 #[cfg(not(target_os = "linux"))]
 pub(crate) use runtime::Pacer;
 
-/// A client is not woken more often.
 const MIN_PERIOD: Duration = Duration::from_micros(20);
 
 #[cfg(target_os = "linux")]
@@ -23,29 +22,29 @@ mod kernel {
 
     use super::{Duration, MIN_PERIOD, io};
 
-    /// A timer of the kernel.
+    /// A pacer backed by a timerfd.
     pub(crate) struct Pacer {
         timer: AsyncFd<OwnedFd>,
     }
 
     impl Pacer {
-        /// Wakes first after `first`, then once a period.
+        /// Creates a pacer that first fires after `first`, then once per `period`.
         pub(crate) fn new(first: Duration, period: Duration) -> io::Result<Self> {
             let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
             let timer = timerfd_create(TimerfdClockId::Monotonic, flags)?;
-            // A first time of zero would disarm the timer.
+            // An initial expiration of zero would disarm the timer.
             let it_value = timespec(first.max(Duration::from_nanos(1)))?;
             let times = Itimerspec { it_interval: timespec(period.max(MIN_PERIOD))?, it_value };
             timerfd_settime(&timer, TimerfdTimerFlags::empty(), &times)?;
             #[expect(
                 deprecated,
-                reason = "sound for a descriptor that is owned, and never changed"
+                reason = "sound because the descriptor is owned and never replaced"
             )]
             let timer = AsyncFd::new(timer)?;
             Ok(Self { timer })
         }
 
-        /// Waits for the next time; at once if it was missed.
+        /// Waits for the next tick. Returns immediately if a tick was missed.
         pub(crate) async fn tick(&mut self) -> io::Result<()> {
             loop {
                 let mut guard = self.timer.readable().await?;
@@ -69,20 +68,19 @@ mod runtime {
 
     use super::{Duration, MIN_PERIOD, io};
 
-    /// A timer of the runtime.
+    /// A pacer backed by Tokio's timer.
     pub(crate) struct Pacer {
         interval: Interval,
     }
 
     impl Pacer {
-        /// Wakes first after `first`, then once a period.
+        /// Creates a pacer that first fires after `first`, then once per `period`.
         pub(crate) fn new(first: Duration, period: Duration) -> io::Result<Self> {
             let mut interval = interval_at(Instant::now() + first, period.max(MIN_PERIOD));
             interval.set_missed_tick_behavior(MissedTickBehavior::Skip);
             Ok(Self { interval })
         }
 
-        /// Waits for the next time.
         pub(crate) async fn tick(&mut self) -> io::Result<()> {
             self.interval.tick().await;
             Ok(())

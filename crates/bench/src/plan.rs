@@ -1,4 +1,4 @@
-//! Pure. What a run is to do, and the bounds of it.
+//! Pure. The parameters of a benchmark run and their limits.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -14,56 +14,56 @@ use crate::values::MIN_VERIFIED_BYTES;
 const MAX_CLIENTS: u32 = 10_000;
 const MAX_THREADS: u32 = 64;
 const MAX_PIPELINE: u32 = 10_000;
-/// What servers take by default.
+/// Matches ringkv's default limit on the size of a value.
 const MAX_VALUE_BYTES: u32 = 16 << 20;
-/// The most bytes of requests that one connection has under way.
+/// Limit on the request bytes in flight on one connection.
 const MAX_BATCH_BYTES: u64 = 256 << 20;
-/// Requests of a second, all clients together.
+/// Limit on requests per second, across all clients.
 pub(crate) const MAX_RATE: u64 = 10_000_000;
 const MAX_REQUESTS: u64 = 1_000_000_000_000;
 const MAX_RUN: Duration = Duration::from_secs(24 * 60 * 60);
-/// Something is remembered of each key that is verified.
+/// Verification keeps state in memory for every key.
 const MAX_VERIFIED_KEYS: u64 = 10_000_000;
 /// The shortest interval of a timeline.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
-/// With so many processors a second thread is no hindrance to what is measured.
+/// With this many CPUs, a second client thread does not slow down the system under test.
 const CPUS_FOR_TWO_THREADS: u64 = 4;
 
-/// All conditions of one run, as options of a command line.
+/// The parameters of one run, parsed from the command line.
 #[derive(Clone, Debug, Args)]
 pub struct Plan {
-    /// Router, server, or other RESP server
+    /// Address of a router, a shard or any other RESP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:6379")]
     pub target: String,
-    /// Servers behind the target, where that is known.
+    /// The number of shards behind the target, if known.
     #[arg(skip)]
     pub servers: Option<u16>,
-    /// File with its password
+    /// File that contains the target's password
     #[arg(long, value_name = "FILE")]
     pub password_file: Option<PathBuf>,
-    /// Longest time to connect, also after a loss
+    /// Timeout for connecting, and for reconnecting after a lost connection
     #[arg(long, value_name = "SECONDS", default_value = "5", value_parser = seconds)]
     pub connect_timeout: Duration,
-    /// Connections
+    /// Number of connections
     #[arg(long, value_name = "N", default_value_t = 50)]
     pub clients: u32,
-    /// Client threads [default: 1; 2 from 4 processors on]
+    /// Number of client threads [default: 1, or 2 with at least 4 CPUs]
     #[arg(long, value_name = "N")]
     pub threads: Option<u32>,
     /// Requests in flight per connection
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub pipeline: u32,
-    /// Requests in all
+    /// Total number of requests
     #[arg(long, value_name = "N", default_value_t = 100_000, conflicts_with = "seconds")]
     pub requests: u64,
-    /// Run this long instead
+    /// Run for this long instead of sending a fixed number of requests
     #[arg(long, value_name = "SECONDS", value_parser = seconds)]
     pub seconds: Option<Duration>,
-    /// Requests a second, sent whether or not answers come (open loop)
+    /// Send this many requests per second on a fixed schedule (open loop)
     #[arg(long, value_name = "N")]
     pub rate: Option<u64>,
-    /// read-only, read-mainly (95 % reads), mixed (50), write-mainly (5), write-only, or weights
-    /// such as get=70,set=25,incr=5,del=0,exists=0
+    /// Operation mix: read-only, read-mainly (95% reads), mixed (50%), write-mainly (5%),
+    /// write-only, or weights such as get=70,set=25,incr=5,del=0,exists=0
     #[arg(long, value_name = "MIX", default_value = "mixed")]
     pub mix: Mix,
     /// Size of values, such as 512, 4k or 1m
@@ -72,37 +72,37 @@ pub struct Plan {
     /// Number of keys
     #[arg(long, value_name = "N", default_value_t = 100_000)]
     pub keys: u64,
-    /// Choice of keys: uniform, zipf, or zipf=THETA (higher is more skewed)
+    /// Key distribution: uniform, zipf, or zipf=THETA (higher is more skewed)
     #[arg(long, value_name = "D", default_value = "uniform")]
     pub distribution: Distribution,
-    /// Write every key first
+    /// Write every key before the run
     #[arg(long)]
     pub preload: bool,
-    /// Load before measuring begins
+    /// Apply load for this long before measuring
     #[arg(long, value_name = "SECONDS", default_value = "0", value_parser = seconds)]
     pub warmup_seconds: Duration,
-    /// Check every answer, with no key shared by connections; exit with 1 if one is wrong
+    /// Verify every reply and exit with status 1 if any is wrong; each connection gets its own keys
     #[arg(long)]
     pub verify: bool,
-    /// Seed of all random choices
+    /// Seed for all random choices
     #[arg(long, value_name = "N", default_value_t = 1)]
     pub seed: u64,
-    /// The interval of the timeline, if there is to be one.
+    /// The length of a timeline interval, or `None` to record no timeline.
     #[arg(skip)]
     pub interval: Option<Duration>,
 }
 
 impl Plan {
-    /// Threads that have a client, on a machine with so many processors.
+    /// The number of client threads to use on a machine with `cpus` CPUs.
     pub(crate) fn threads_used(&self, cpus: u64) -> u32 {
         let usual = if cpus >= CPUS_FOR_TWO_THREADS { 2 } else { 1 };
         self.threads.unwrap_or(usual).min(self.clients).max(1)
     }
 
-    /// Finds what cannot be meant.
+    /// Checks the parameters against their limits and against each other.
     ///
     /// # Errors
-    /// The first thing that is out of its bounds, with the option that changes it.
+    /// Returns the first invalid value, naming the option that sets it.
     pub fn validate(&self) -> Result<(), RunError> {
         range("clients", self.clients.into(), 1, MAX_CLIENTS.into())?;
         range("threads", self.threads.unwrap_or(1).into(), 1, MAX_THREADS.into())?;
@@ -125,15 +125,15 @@ impl Plan {
         let batch = u64::from(self.pipeline) * u64::from(self.value_size);
         if batch > MAX_BATCH_BYTES {
             return Err(RunError::Plan(format!(
-                "{batch} bytes of requests on one connection at a time are above \
-                 {MAX_BATCH_BYTES}: lower --pipeline or --value-size"
+                "{batch} bytes in flight per connection exceed the limit of {MAX_BATCH_BYTES}: \
+                 lower --pipeline or --value-size"
             )));
         }
         if self.verify {
             range("keys", self.keys, 1, MAX_VERIFIED_KEYS)?;
             if self.keys < u64::from(self.clients) {
                 return Err(RunError::Plan(format!(
-                    "--verify gives each client keys of its own: {} keys are too few for {} \
+                    "--verify gives each client its own keys, but {} keys are too few for {} \
                      clients; raise --keys or lower --clients",
                     self.keys, self.clients
                 )));
@@ -147,23 +147,23 @@ fn range(option: &str, given: u64, least: u64, most: u64) -> Result<(), RunError
     if (least..=most).contains(&given) {
         return Ok(());
     }
-    Err(RunError::Plan(format!("--{option} {given}: give {least} to {most}")))
+    Err(RunError::Plan(format!("--{option} {given}: expected {least} to {most}")))
 }
 
 fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Seconds with or without a fraction.
+/// Parses a whole or fractional number of seconds.
 fn seconds(text: &str) -> Result<Duration, String> {
     let most = MAX_RUN.as_secs_f64();
     match text.parse::<f64>() {
         Ok(seconds) if (0.0..=most).contains(&seconds) => Ok(Duration::from_secs_f64(seconds)),
-        _ => Err(format!("give seconds from 0 to {most}, as 30 or 0.5")),
+        _ => Err(format!("expected 0 to {most} seconds, such as 30 or 0.5")),
     }
 }
 
-/// Bytes as they are written, in binary units.
+/// Parses a size in bytes with an optional binary suffix, `k` or `m`.
 pub(crate) fn parse_bytes(text: &str) -> Result<u32, String> {
     let (digits, unit) = match text.as_bytes().last() {
         Some(b'k' | b'K') => (text.get(..text.len() - 1), 1024),
@@ -172,7 +172,7 @@ pub(crate) fn parse_bytes(text: &str) -> Result<u32, String> {
     };
     let number = digits.and_then(|digits| digits.parse::<u32>().ok());
     let bytes = number.and_then(|number| number.checked_mul(unit));
-    bytes.ok_or_else(|| format!("`{text}` is no size: give bytes, as 512, 4k or 1m"))
+    bytes.ok_or_else(|| format!("`{text}` is not a valid size: use bytes, such as 512, 4k or 1m"))
 }
 
 #[cfg(test)]
@@ -187,7 +187,7 @@ pub(crate) mod tests {
         plan: Plan,
     }
 
-    /// The plan of a command line.
+    /// Parses a plan from command-line options.
     pub(crate) fn plan(line: &str) -> Plan {
         Line::parse_from(["bench"].into_iter().chain(line.split_whitespace())).plan
     }
@@ -197,7 +197,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn every_bound_holds_on_either_side() {
+    fn every_limit_is_enforced_at_both_ends() {
         for (option, least, most) in [
             ("clients", 1, MAX_CLIENTS.into()),
             ("threads", 1, MAX_THREADS.into()),
@@ -212,11 +212,11 @@ pub(crate) mod tests {
             }
             for outside in [least.checked_sub(1), Some(most + 1)].into_iter().flatten() {
                 let text = refusal(&format!("--{option} {outside}"));
-                assert_eq!(text, Some(format!("--{option} {outside}: give {least} to {most}")));
+                assert_eq!(text, Some(format!("--{option} {outside}: expected {least} to {most}")));
             }
         }
         for times in ["--seconds 0", "--connect-timeout 0.0001"] {
-            assert!(refusal(times).is_some_and(|text| text.contains("give 1 to 86400000")));
+            assert!(refusal(times).is_some_and(|text| text.contains("expected 1 to 86400000")));
         }
         let with_interval = |interval| Plan { interval: Some(interval), ..plan("") }.validate();
         assert!(with_interval(MIN_INTERVAL).is_ok());
@@ -224,7 +224,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn sizes_and_verification_have_bounds() {
+    fn batch_size_and_verification_have_limits() {
         assert_eq!(refusal("--pipeline 16 --value-size 16m"), None);
         let text = refusal("--pipeline 17 --value-size 16m").expect("too much");
         assert!(text.starts_with("285212672 bytes") && text.contains("--pipeline"), "{text}");
@@ -236,7 +236,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn times_and_sizes_are_read() {
+    fn durations_and_sizes_are_parsed() {
         assert_eq!(seconds("0.5"), Ok(Duration::from_millis(500)));
         assert_eq!(seconds("86400"), Ok(MAX_RUN));
         for bad in ["-1", "86400.1", "NaN", "inf", "", "1s"] {

@@ -1,4 +1,4 @@
-//! Pure. Charts of what `ringkv bench` has written, as SVG or PNG.
+//! Pure. Renders the CSV output of `ringkv bench` as SVG or PNG charts.
 
 mod axis;
 mod distribution;
@@ -24,31 +24,31 @@ use crate::timeline::IntervalRow;
 use distribution::{DistributionRow, MAX_SERIES};
 use sheet::Sheet;
 
-/// What a chart shows.
+/// The type of a chart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Kind {
-    /// Latency and throughput over what a sweep varied.
+    /// Latency and throughput against the swept parameter.
     Sweep,
-    /// Keys of each server.
+    /// Number of keys per shard.
     Distribution,
     /// Latency and throughput over time.
     Timeline,
 }
 
-/// The format of a chart's file.
+/// The file format of a chart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Format {
-    /// Text, of any size.
+    /// A vector image.
     Svg,
-    /// Pixels.
+    /// A raster image.
     Png,
 }
 
-/// Draws the table; its kind is told by its columns unless given. The same table gives the same
-/// bytes.
+/// Renders a CSV as a chart. Without `kind`, the chart type is inferred from the columns. The
+/// output is deterministic.
 ///
 /// # Errors
-/// The text is no table of that kind.
+/// Fails if the CSV is not valid input for that type of chart.
 pub fn draw(
     csv: &str,
     kind: Option<Kind>,
@@ -64,7 +64,7 @@ pub fn draw(
 
 fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<scene::Scene> {
     let sheet = Sheet::parse(csv, |columns| guess(columns).is_some())?;
-    match kind.or_else(|| guess(&sheet.columns)).context("the columns are of no chart")? {
+    match kind.or_else(|| guess(&sheet.columns)).context("the columns match no chart type")? {
         Kind::Sweep => {
             let mut rows: Vec<Row> = sheet.read()?;
             for row in &mut rows {
@@ -80,18 +80,17 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
                 [variable] => return Ok(sweep::draw(&rows, variable, title)),
                 _ => format!("several sweeps ({})", names.join(", ")),
             };
-            bail!("rows of {of}: give a CSV with one --sweep in it")
+            bail!("the rows contain {of}: use a CSV with exactly one --sweep")
         }
         Kind::Distribution => {
             let rows: Vec<DistributionRow> = sheet.read()?;
             let has_servers = rows.iter().all(|row| !row.server.is_empty());
-            ensure!(has_servers, "a row names no server; take out totals and notes");
+            ensure!(has_servers, "a row has an empty server column; remove totals and notes");
             demand_numbers(rows.iter().map(|row| row.keys))?;
             let series = rows.iter().map(|row| &row.series).collect::<BTreeSet<_>>().len();
             ensure!(
                 series <= MAX_SERIES,
-                "{series} series are more than the {MAX_SERIES} that can be told apart: take some \
-                 out"
+                "{series} series exceed the {MAX_SERIES} that a chart can show: remove some"
             );
             Ok(distribution::draw(&rows, &sheet.caption, title))
         }
@@ -107,7 +106,7 @@ fn scene(csv: &str, kind: Option<Kind>, title: Option<&str>) -> anyhow::Result<s
     }
 }
 
-/// The kind of chart that has these columns.
+/// Infers the chart type from the column names.
 fn guess(columns: &[String]) -> Option<Kind> {
     let kinds = [
         (Kind::Distribution, &["series", "server", "keys"][..]),
@@ -121,6 +120,6 @@ fn guess(columns: &[String]) -> Option<Kind> {
 fn demand_numbers(mut numbers: impl Iterator<Item = f64>) -> anyhow::Result<()> {
     const MOST: f64 = 1e15;
     let drawable = numbers.all(|number| (0.0..=MOST).contains(&number));
-    ensure!(drawable, "a number in the file is negative or none at all; take it out");
+    ensure!(drawable, "the file contains a negative, too large or invalid number; remove it");
     Ok(())
 }

@@ -1,23 +1,23 @@
-//! Pure. How far a run is, for who looks on.
+//! Pure. The progress of a run, shared with the code that displays it.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What a run is doing.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Phase {
-    /// Making its connections.
+    /// Opening the connections.
     #[default]
     Connecting,
     /// Writing every key.
     Preloading,
-    /// Doing what does not count yet.
+    /// Applying load without measuring it.
     WarmingUp,
-    /// Doing what counts.
+    /// Applying and measuring load.
     Measuring,
 }
 
-/// What a run writes and others read.
+/// Progress counters that a run updates and other threads read.
 #[derive(Debug, Default)]
 pub struct Progress {
     phase: Mutex<Phase>,
@@ -25,7 +25,7 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// What it is doing, and the answers in that phase so far.
+    /// Returns the current phase and the number of requests completed in it.
     pub fn now(&self) -> (Phase, u64) {
         (*self.phase(), self.answers.load(Ordering::Relaxed))
     }

@@ -1,4 +1,4 @@
-//! Pure. One run as a row of a CSV: all its conditions and results.
+//! Pure. The CSV row that records the parameters and results of one run.
 
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
@@ -6,10 +6,10 @@ use serde::{Deserialize, Serialize};
 use crate::outcome::Outcome;
 use crate::plan::Plan;
 
-/// A row, in the order of its columns, which docs/benchmarks.md describes. A column of a condition
-/// that was not set is empty.
+/// One run, with its fields in column order. docs/benchmarks.md describes the columns. An unset
+/// parameter leaves its column empty.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[expect(missing_docs, reason = "the columns are described together")]
+#[expect(missing_docs, reason = "docs/benchmarks.md describes the columns")]
 pub struct Row {
     pub version: String,
     pub date: String,
@@ -71,7 +71,8 @@ pub struct Row {
 }
 
 impl Row {
-    /// The row of a run that ended then, on a machine with so many processors; not one of a sweep.
+    /// Builds the row for a run that ended at `ended_unix_ms` on a machine with `cpus` CPUs. The
+    /// sweep columns are left empty.
     pub fn new(plan: &Plan, outcome: &Outcome, cpus: u64, ended_unix_ms: u64) -> Self {
         let ended = i64::try_from(ended_unix_ms / 1_000).unwrap_or(i64::MAX);
         Self {

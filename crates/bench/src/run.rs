@@ -1,4 +1,4 @@
-//! Shell. A whole run: clients on several threads, one phase after the other.
+//! Shell. Executes a run: spreads the clients over threads and takes them through the phases.
 
 use std::cell::RefCell;
 use std::io;
@@ -20,16 +20,16 @@ use crate::progress::{Phase, Progress};
 use crate::tally::Tally;
 use crate::values::Pool;
 
-/// The threads' clients begin together so long after the word is given.
+/// Delay before a phase starts, so that the clients on all threads start together.
 const BEGIN_AFTER: Duration = Duration::from_millis(5);
-/// A run in which nothing is answered for so long is given up.
+/// A run is aborted if it makes no progress for this long.
 const MAX_SILENCE: Duration = Duration::from_secs(60);
 
-/// Runs a plan. Times of the outcome are by the clock given.
+/// Executes a plan, taking all times from `clock`.
 ///
 /// # Errors
-/// The plan cannot be meant, or the target cannot be reached or goes away for good. Error replies
-/// and wrong answers are in the outcome.
+/// Fails if the plan is invalid, the preload fails, or the target is or becomes unreachable. Error
+/// replies and incorrect replies do not fail the run; the result counts them.
 pub async fn run(
     plan: &Plan,
     clock: SystemClock,
@@ -42,8 +42,7 @@ pub async fn run(
         before = crew.work(Phase::Preloading).await?.0;
         if let Some((kind, count)) = before.errors.kinds.first_key_value() {
             return Err(RunError::Target(format!(
-                "{count} keys could not be written before the run ({kind}); see what the target \
-                 logs"
+                "failed to preload {count} keys ({kind}); check the target's log"
             )));
         }
     }
@@ -51,26 +50,26 @@ pub async fn run(
         before.add(&crew.work(Phase::WarmingUp).await?.0);
     }
     let (mut tally, begin) = crew.work(Phase::Measuring).await?;
-    // Wrong answers count, whenever they came.
+    // Violations during preload and warm-up count too.
     tally.violations.extend(&before.violations);
     Ok(Outcome::new(tally, begin))
 }
 
-/// Processors of this machine.
+/// Returns the number of CPUs available to this process.
 pub fn cpus() -> u64 {
     std::thread::available_parallelism().map_or(1, |cpus| cpus.get() as u64)
 }
 
-/// The clients of a run.
+/// The clients of a run and the threads that they run on.
 struct Crew {
     run: Arc<Run>,
     threads: LocalPoolHandle,
-    /// Of each thread, between two phases.
+    /// The clients of each thread. Empty while a phase is running.
     clients: Vec<Vec<Client>>,
 }
 
 impl Crew {
-    /// Connects all clients, every so-manieth on the same thread.
+    /// Connects all clients and assigns them to threads round-robin.
     async fn hire(
         plan: &Plan,
         clock: SystemClock,
@@ -108,7 +107,7 @@ impl Crew {
         Ok(crew)
     }
 
-    /// Has every client do its part; what all have measured, and when they began.
+    /// Runs a phase on every client. Returns the merged measurements and the phase's start time.
     async fn work(&mut self, phase: Phase) -> Result<(Tally, Duration), RunError> {
         self.run.progress.enter(phase);
         let begin = self.run.clock.monotonic() + BEGIN_AFTER;
@@ -126,7 +125,7 @@ impl Crew {
         Ok((all, begin))
     }
 
-    /// What the threads answer, in their order, unless one fails or nothing happens for too long.
+    /// Collects the threads' results in order. Fails if a thread fails or progress stalls.
     async fn all<T>(
         &self,
         phase: Phase,
@@ -148,14 +147,14 @@ impl Crew {
         tokio::select! {
             answers = try_join_all(answers) => answers,
             () = silence => Err(RunError::Target(format!(
-                "no answer for {} s; see what the target logs",
+                "no reply for {} s; check the target's log",
                 MAX_SILENCE.as_secs()
             ))),
         }
     }
 }
 
-/// What the clients of one thread do in a phase; they come back with what they have measured.
+/// Runs a phase on the clients of one thread, and returns them with their measurements.
 async fn work(
     clients: Vec<Client>,
     phase: Phase,
@@ -181,16 +180,16 @@ async fn work(
 fn failure(plan: &Plan, phase: Phase, error: &io::Error) -> RunError {
     let target = &plan.target;
     RunError::Target(if error.kind() == io::ErrorKind::PermissionDenied {
-        format!("{target} refuses the password: {error}; give the right one with --password-file")
+        format!("{target} rejected the password: {error}; check --password-file")
     } else if phase == Phase::Connecting {
         format!(
-            "cannot connect to {target}: {error}; start a server there (`ringkv local`), or name \
-             another with --target HOST:PORT"
+            "cannot connect to {target}: {error}; start a cluster with `ringkv local`, or choose \
+             another server with --target HOST:PORT"
         )
     } else {
         format!(
-            "lost the connection to {target}, and it did not come back: {error}; --connect-timeout \
-             says how long to wait for it"
+            "lost the connection to {target} and could not reconnect: {error}; raise \
+             --connect-timeout to wait longer"
         )
     })
 }

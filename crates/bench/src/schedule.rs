@@ -1,30 +1,31 @@
-//! Pure. How many requests a client sends, and when.
+//! Pure. Decides how many requests a client sends, and when.
 
 use std::time::Duration;
 
 use crate::plan::Plan;
 use crate::progress::Phase;
 
-/// The most requests in one write before the run.
+/// The minimum pipeline depth during preload.
 const PRELOAD_BATCH: u64 = 128;
-/// For so long after the last intended time an open loop's requests may still be sent and answered.
+/// How long an open loop may keep sending and receiving after its last scheduled request.
 const MAX_OVERRUN: Duration = Duration::from_secs(30);
 
-/// What one client does in one phase of a run.
+/// The work of one client in one phase of a run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Task {
-    /// How many it sends, if there is time.
+    /// The number of requests to send, time permitting.
     pub(crate) requests: u64,
-    /// Since the begin. A closed loop sends nothing from then on, an open one gives up.
+    /// The deadline, measured from the start of the phase. A closed loop stops sending then, and an
+    /// open loop also stops waiting for replies.
     pub(crate) end: Duration,
-    /// Of an open loop. A closed one sends when all that it has sent is answered.
+    /// The send times of an open loop. A closed loop has none: it sends when nothing is in flight.
     pub(crate) schedule: Option<Schedule>,
-    /// How many may be without an answer.
+    /// The maximum number of requests in flight.
     pipeline: u64,
 }
 
 impl Task {
-    /// `preloads` is how many keys the client writes before the run.
+    /// `preloads` is the number of keys that the client writes during preload.
     pub(crate) fn new(plan: &Plan, phase: Phase, client: u32, preloads: u64) -> Self {
         let pipeline = u64::from(plan.pipeline);
         let closed = Self { requests: u64::MAX, end: Duration::MAX, schedule: None, pipeline };
@@ -47,7 +48,7 @@ impl Task {
         Self { requests, end, schedule: Some(schedule), pipeline }
     }
 
-    /// How many are to be sent by now, of which so many are, some without an answer.
+    /// Returns the total number of requests that should have been sent by `now`.
     #[inline]
     pub(crate) fn due(&self, now: Duration, sent: u64, in_flight: u64) -> u64 {
         let room = self.pipeline.saturating_sub(in_flight);
@@ -59,7 +60,7 @@ impl Task {
         due.min(self.requests).max(sent)
     }
 
-    /// Whether more could be sent without another answer.
+    /// Whether another request can be sent without waiting for a reply.
     #[inline]
     pub(crate) const fn may_send(&self, sent: u64, in_flight: u64) -> bool {
         sent < self.requests && in_flight < self.pipeline
@@ -77,7 +78,7 @@ impl Task {
     }
 }
 
-/// The intended times of one client's requests. All clients together make an even pace.
+/// The scheduled send times of one client. Clients are staggered to give a constant overall rate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Schedule {
     rate: u64,
@@ -88,12 +89,12 @@ pub(crate) struct Schedule {
 const SECOND: u128 = 1_000_000_000;
 
 impl Schedule {
-    /// The part of one client in `rate` requests a second. Neither rate nor clients is 0.
+    /// One client's share of `rate` requests per second. `rate` and `clients` must not be 0.
     pub(crate) const fn new(rate: u64, client: u32, clients: u32) -> Self {
         Self { rate, client: client as u64, clients: clients as u64 }
     }
 
-    /// When the client's request of this number, from 0, is meant to be sent, since the begin.
+    /// The scheduled time of request `number` (counting from 0), from the start of the phase.
     #[inline]
     pub(crate) fn intended(self, number: u64) -> Duration {
         let place = u128::from(self.client) + u128::from(number) * u128::from(self.clients);
@@ -101,16 +102,16 @@ impl Schedule {
         Duration::from_nanos(u64::try_from(nanos).unwrap_or(u64::MAX))
     }
 
-    /// How many of the client's requests are meant to be sent by then.
+    /// The number of this client's requests that are scheduled at or before `elapsed`.
     pub(crate) fn due(self, elapsed: Duration) -> u64 {
         let nanos = elapsed.as_nanos();
-        // Of all clients: those with `place * SECOND / rate <= nanos`.
+        // Count the requests of all clients whose slot satisfies `slot * SECOND / rate <= nanos`.
         let all = ((nanos + 1) * u128::from(self.rate) - 1) / SECOND + 1;
         let all = u64::try_from(all).unwrap_or(u64::MAX);
         if all <= self.client { 0 } else { (all - self.client).div_ceil(self.clients.max(1)) }
     }
 
-    /// The time between two of the client's requests.
+    /// The time between two consecutive requests of this client.
     pub(crate) fn period(self) -> Duration {
         self.intended(1).saturating_sub(self.intended(0))
     }
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_are_due_as_the_rate_says() {
+    fn due_requests_match_the_rate() {
         let second = Duration::from_secs(1) - Duration::from_nanos(1);
         let due = |client| Schedule::new(10_001, client, 3).due(second);
         assert_eq!((0..3).map(due).sum::<u64>(), 10_001);
@@ -144,7 +145,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_request_is_due_from_its_intended_time_on(
+        fn a_request_becomes_due_at_its_scheduled_time(
             rate in 1..=MAX_RATE, clients in 1_u32..1_000, client in 0_u32..1_000,
             number in 0_u64..1_000_000,
         ) {

@@ -1,22 +1,22 @@
-//! Pure. One condition after the other: `clients=1,2,5,10`.
+//! Pure. Expands a parameter sweep, such as `clients=1,2,5,10`, into one plan per value.
 
 use crate::plan::{Plan, parse_bytes};
 
 const MAX_POINTS: usize = 64;
 
-/// One value of what is varied.
+/// One value of the swept parameter.
 #[derive(Clone, Debug)]
 pub struct Point {
-    /// The value as in tables.
+    /// The value as it appears in the CSV.
     pub value: String,
-    /// The plan with it.
+    /// The plan with that value applied.
     pub plan: Plan,
 }
 
-/// What a sweep varies, and its points in the order given; there is at least one.
+/// Parses a sweep. Returns the name of the parameter and its points (at least one), in order.
 ///
 /// # Errors
-/// It is no sweep, or contradicts the plan; the text says what to give.
+/// Returns a message for the user if the sweep is malformed or conflicts with the plan.
 pub fn points<'a>(plan: &Plan, sweep: &'a str) -> Result<(&'a str, Vec<Point>), String> {
     let (variable, values) = sweep.split_once('=').unwrap_or((sweep, ""));
     let separator = if values.contains(';') { ';' } else { ',' };
@@ -24,7 +24,7 @@ pub fn points<'a>(plan: &Plan, sweep: &'a str) -> Result<(&'a str, Vec<Point>), 
     let count = values.clone().count();
     if count > MAX_POINTS {
         return Err(format!(
-            "{count} points are above {MAX_POINTS}: give fewer, and several sweeps"
+            "{count} points exceed the limit of {MAX_POINTS}: split them into several sweeps"
         ));
     }
     let points = values.map(|text| {
@@ -35,23 +35,26 @@ pub fn points<'a>(plan: &Plan, sweep: &'a str) -> Result<(&'a str, Vec<Point>), 
     Ok((variable, points.collect::<Result<_, String>>()?))
 }
 
-/// Changes the plan; the value as in tables.
+/// Sets one parameter of the plan, and returns its value as it appears in the CSV.
 fn set(plan: &mut Plan, variable: &str, text: &str) -> Result<String, String> {
     let wrong = || {
-        format!("`{text}` is no value for {variable}: give whole numbers above 0, or sizes as 4k")
+        format!(
+            "`{text}` is not a valid value for {variable}: use a positive integer or a size \
+             such as 4k"
+        )
     };
     let number = || text.parse::<u64>().ok().filter(|number| *number > 0).ok_or_else(wrong);
     let small = || u32::try_from(number()?).map_err(|_| wrong());
     Ok(match variable {
         "clients" => put(&mut plan.clients, small()?),
         "requests" if plan.seconds.is_some() => {
-            return Err("a sweep over requests and --seconds contradict each other".to_owned());
+            return Err("a sweep over requests cannot be combined with --seconds".to_owned());
         }
         "requests" => put(&mut plan.requests, number()?),
         "mix" => put(
             &mut plan.mix,
             text.parse().map_err(|error| {
-                format!("{error}; `;` parts mixes with weights: mix=read-only;get=70,set=30")
+                format!("{error}; separate weighted mixes with `;`: mix=read-only;get=70,set=30")
             })?,
         ),
         "pipeline" => put(&mut plan.pipeline, small()?),
@@ -60,8 +63,8 @@ fn set(plan: &mut Plan, variable: &str, text: &str) -> Result<String, String> {
         "servers" => put(plan.servers.insert(0), u16::try_from(number()?).map_err(|_| wrong())?),
         _ => {
             return Err(format!(
-                "`{variable}` is no sweep: give VARIABLE=VALUE,VALUE,… with clients, requests, \
-                 mix, pipeline, value-size, rate or servers as the variable"
+                "cannot sweep over `{variable}`: use VARIABLE=VALUE,VALUE,… with clients, \
+                 requests, mix, pipeline, value-size, rate or servers as the variable"
             ));
         }
     })
@@ -100,10 +103,10 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_with_a_sweep_is_said() {
+    fn invalid_sweeps_are_explained() {
         let refusal = |sweep: &str| points(&plan("--seconds 1"), sweep).expect_err(sweep);
         for bad in ["", "colour=1"] {
-            assert!(refusal(bad).contains("is no sweep: give VARIABLE="), "{bad}");
+            assert!(refusal(bad).contains("use VARIABLE="), "{bad}");
         }
         for bad in [
             "clients",
@@ -113,18 +116,18 @@ mod tests {
             "clients=4294967296",
             "servers=65536",
         ] {
-            assert!(refusal(bad).contains("is no value for"), "{bad}");
+            assert!(refusal(bad).contains("is not a valid value for"), "{bad}");
         }
         assert!(refusal("mix=get=70,odd=1").contains("odd"));
         assert!(refusal("requests=1").contains("--seconds"));
         let many = |count| format!("clients=1{}", ",1".repeat(count - 1));
         assert!(points(&plan(""), &many(MAX_POINTS)).is_ok());
-        assert!(refusal(&many(MAX_POINTS + 1)).contains("65 points are above 64"));
+        assert!(refusal(&many(MAX_POINTS + 1)).contains("65 points exceed the limit of 64"));
     }
 
     proptest! {
         #[test]
-        fn no_text_is_too_odd_to_be_refused(text in "([a-z]{0,9}=)?.{0,40}") {
+        fn arbitrary_input_does_not_panic(text in "([a-z]{0,9}=)?.{0,40}") {
             let _ = points(&plan(""), &text);
         }
     }

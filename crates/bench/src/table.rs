@@ -1,4 +1,4 @@
-//! Pure. CSV: writes rows, also into a file that a spreadsheet has saved in its own dialect.
+//! Pure. Writes CSV rows, and appends to files that a spreadsheet has saved in its own dialect.
 
 use anyhow::Context as _;
 use csv::{ReaderBuilder, StringRecord, Trim, WriterBuilder};
@@ -7,23 +7,23 @@ use shell::text::{self, Encoding};
 
 use crate::number;
 
-/// The largest CSV that is read.
+/// Limit on the size of a CSV file to read.
 pub const MAX_CSV_BYTES: u64 = 64 << 20;
-/// The most rows above the header, such as titles.
+/// Limit on the rows above the header, such as titles.
 const MAX_TITLE_ROWS: usize = 100;
 const DELIMITERS: [u8; 4] = *b",;\t|";
 
-/// How a file is laid out.
+/// The delimiter and header of a CSV file.
 pub(crate) struct Layout {
     pub(crate) delimiter: u8,
-    /// The names of the columns in lower case, with `_` between words.
+    /// The column names, normalized to `snake_case`.
     pub(crate) columns: Vec<String>,
     /// The number of rows up to and including the header.
     n_head_rows: usize,
 }
 
 impl Layout {
-    /// Finds the first row that `is_header` accepts with one of the usual delimiters.
+    /// Finds the first row that `is_header` accepts, trying each common delimiter.
     pub(crate) fn find(text: &str, is_header: impl Fn(&[String]) -> bool) -> Option<Self> {
         DELIMITERS.into_iter().find_map(|delimiter| {
             let rows = (1..=MAX_TITLE_ROWS + 1).zip(records(text, delimiter));
@@ -32,7 +32,7 @@ impl Layout {
         })
     }
 
-    /// The rows below the header, without empty ones and repetitions of the header.
+    /// Returns the rows below the header, skipping empty rows and repeated headers.
     pub(crate) fn rows(&self, text: &str) -> impl Iterator<Item = StringRecord> {
         let is_data =
             |row: &StringRecord| !row.as_slice().is_empty() && columns(row) != self.columns;
@@ -40,7 +40,7 @@ impl Layout {
     }
 }
 
-/// Reading cannot fail: the text is in memory, and rows may differ in length.
+/// Splits `text` into records. This cannot fail: the text is in memory and row lengths may differ.
 pub(crate) fn records(text: &str, delimiter: u8) -> impl Iterator<Item = StringRecord> {
     let mut builder = ReaderBuilder::new();
     builder.has_headers(false).flexible(true).trim(Trim::All).delimiter(delimiter);
@@ -51,10 +51,10 @@ fn columns(header: &StringRecord) -> Vec<String> {
     header.iter().map(|name| name.to_ascii_lowercase().replace([' ', '-'], "_")).collect()
 }
 
-/// Rows as CSV, with a header.
+/// Serializes rows as CSV with a header.
 ///
 /// # Errors
-/// Never, for the rows of this crate.
+/// Fails if a row cannot be serialized, which never happens for this crate's row types.
 pub fn write<R: Serialize>(rows: &[R]) -> anyhow::Result<String> {
     let mut writer = csv::Writer::from_writer(Vec::new());
     for row in rows {
@@ -63,11 +63,11 @@ pub fn write<R: Serialize>(rows: &[R]) -> anyhow::Result<String> {
     Ok(String::from_utf8(writer.into_inner()?)?)
 }
 
-/// The bytes that add a row to a file with this content, in the file's encoding, delimiter, decimal
-/// mark, line ending and column order. An empty file gets a header too.
+/// Returns the bytes that append `row` to `file`, matching its encoding, delimiter, decimal mark,
+/// line ending and column order. An empty file also gets a header.
 ///
 /// # Errors
-/// The file lacks some of the row's columns.
+/// Fails if the file lacks any of the row's columns.
 pub fn append<R: Serialize>(file: &[u8], row: &R) -> anyhow::Result<Vec<u8>> {
     let (encoding, text) = (Encoding::of(file), text::decode(file));
     let ours = write(std::slice::from_ref(row))?;
@@ -75,11 +75,10 @@ pub fn append<R: Serialize>(file: &[u8], row: &R) -> anyhow::Result<Vec<u8>> {
         return Ok(encoding.encode(&ours));
     }
     let mut ours = records(&ours, b',');
-    let (names, cells) = ours.next().zip(ours.next()).context("a row without columns")?;
+    let (names, cells) = ours.next().zip(ours.next()).context("the row has no columns")?;
     let has_all = |columns: &[String]| names.iter().all(|name| columns.iter().any(|it| it == name));
-    let layout = Layout::find(&text, has_all).context(
-        "the columns of the file are not those of this version of ringkv: write to another file",
-    )?;
+    let layout = Layout::find(&text, has_all)
+        .context("the file's columns do not match this version of ringkv: write to another file")?;
     let first_row = layout.rows(&text).next().unwrap_or_default();
     let has_decimal_comma = number::decimal_mark(first_row.iter()) == Some(',');
     let cell = |column: &String| match names.iter().zip(&cells).find(|(name, _)| name == column) {
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_without_our_header_is_refused() {
+    fn a_file_without_the_expected_header_is_rejected() {
         let titled = |n_rows| "title\n".repeat(n_rows) + "mix,p50_us\n";
         assert!(append(titled(MAX_TITLE_ROWS).as_bytes(), &RUN).is_ok());
         for file in ["date,mix\n", &titled(MAX_TITLE_ROWS + 1)] {

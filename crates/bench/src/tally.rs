@@ -1,4 +1,4 @@
-//! Pure. What has been measured, by one thread and then by all.
+//! Pure. Accumulates measurements on each thread and merges them at the end of a phase.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,20 +8,21 @@ use hdrhistogram::Histogram;
 use crate::mix::{KINDS, Kind};
 use crate::timeline::Intervals;
 
-/// The longest latency that is told apart from longer ones.
+/// Longer latencies are recorded as this value.
 const MAX_LATENCY: Duration = Duration::from_secs(1_000);
-/// Latencies are exact to one in a thousand.
+/// Gives latencies a precision of 0.1%.
 const SIGNIFICANT_DIGITS: u8 = 3;
-/// The most kinds of errors that are counted apart.
+/// Limit on the error kinds that are counted separately.
 pub(crate) const MAX_ERROR_KINDS: usize = 16;
-/// The longest name of an error's kind, in bytes.
+/// Limit on the length of an error kind, in bytes.
 const MAX_ERROR_NAME: usize = 32;
-/// Violations that are shown in full.
+/// Limit on the violations that are reported in full.
 pub(crate) const MAX_EXAMPLES: usize = 5;
-/// The kind of errors that are too many to be told apart.
+/// The error kind for errors that have no code or exceed [`MAX_ERROR_KINDS`].
 pub(crate) const OTHER_ERRORS: &str = "other";
 
-/// Counts of a part of a run. Times are kept in nanoseconds.
+/// The measurements of one phase. Latencies are in nanoseconds, and times are measured from the
+/// start of the phase.
 #[derive(Debug)]
 pub(crate) struct Tally {
     latencies: [Histogram<u64>; KINDS],
@@ -30,23 +31,22 @@ pub(crate) struct Tally {
     pub(crate) bytes_sent: u64,
     pub(crate) bytes_received: u64,
     pub(crate) intervals: Option<Intervals>,
-    /// When the first request was sent, since the begin; late if none was.
+    /// When the first request was sent, or `Duration::MAX` if none was.
     first_send: Duration,
-    /// When the last answer came, since the begin.
+    /// When the last successful reply arrived.
     last_answer: Duration,
 }
 
-/// How many errors of which kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Errors {
     pub(crate) kinds: BTreeMap<String, u64>,
     pub(crate) total: u64,
 }
 
-/// A wrong answer.
+/// The way in which a reply was incorrect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Violation {
-    /// The value is torn or mixed: its checksum is not right.
+    /// The reply has the wrong type, or the value fails its checksum.
     Damaged,
     /// The value was written for another key.
     OtherKey,
@@ -54,18 +54,18 @@ pub(crate) enum Violation {
     Stale,
     /// The value was never written.
     NeverWritten,
-    /// There is nothing where a write was acknowledged.
+    /// The key is missing after an acknowledged write.
     Lost,
-    /// There is something where a deletion was acknowledged.
+    /// The key exists after an acknowledged deletion.
     Undeleted,
-    /// A counter has not grown: an increment was lost.
+    /// A counter did not increase, so an increment was lost.
     IncrementLost,
-    /// A counter has grown too much: an increment was done twice.
+    /// A counter increased too much, so an increment was applied twice.
     IncrementTwice,
 }
 
 impl Violation {
-    /// As in tables.
+    /// The name used in reports.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Damaged => "damaged",
@@ -80,7 +80,7 @@ impl Violation {
     }
 }
 
-/// How many wrong answers of which kind, and some of them.
+/// Violation counts by kind, with a few examples.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Violations {
     pub(crate) kinds: BTreeMap<Violation, u64>,
@@ -101,19 +101,18 @@ impl Tally {
         }
     }
 
-    /// So many bytes of requests are sent.
     #[inline]
     pub(crate) fn note_send(&mut self, at: Duration, bytes: usize) {
         self.bytes_sent += bytes as u64;
         self.first_send = self.first_send.min(at);
     }
 
-    /// From the first request to the last answer.
+    /// The time from the first request to the last successful reply.
     pub(crate) fn elapsed(&self) -> Duration {
         self.last_answer.saturating_sub(self.first_send)
     }
 
-    /// An answer that is no error.
+    /// Records a successful reply.
     #[inline]
     pub(crate) fn record(&mut self, kind: Kind, latency: Duration, at: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).max(1);
@@ -124,7 +123,7 @@ impl Tally {
         self.last_answer = at;
     }
 
-    /// An answer that is one, or none.
+    /// Records `count` requests that got an error or no reply.
     pub(crate) fn record_error(&mut self, kind: &str, count: u64, at: Duration) {
         self.errors.add(kind, count);
         if let Some(intervals) = &mut self.intervals {
@@ -134,7 +133,7 @@ impl Tally {
 
     pub(crate) fn add(&mut self, other: &Self) {
         for (mine, theirs) in self.latencies.iter_mut().zip(&other.latencies) {
-            // Their bounds are the same.
+            // This cannot fail, because both histograms have the same range.
             let _ = mine.add(theirs);
         }
         for (kind, count) in &other.errors.kinds {
@@ -150,12 +149,11 @@ impl Tally {
         }
     }
 
-    /// The latencies of one kind.
     pub(crate) const fn latencies(&self, kind: Kind) -> &Histogram<u64> {
         &self.latencies[kind.index()]
     }
 
-    /// The latencies of all kinds.
+    /// Merges the latencies of all commands.
     pub(crate) fn all_latencies(&self) -> Histogram<u64> {
         let mut all = histogram();
         for one in &self.latencies {
@@ -166,7 +164,7 @@ impl Tally {
 }
 
 impl Errors {
-    /// The kind is the first word of an error reply, or a word of ours.
+    /// `kind` is the first word of an error reply, or a client-side kind such as `connection`.
     pub(crate) fn add(&mut self, kind: &str, count: u64) {
         self.total += count;
         if let Some(known) = self.kinds.get_mut(kind) {
@@ -196,7 +194,7 @@ impl Violations {
     }
 }
 
-/// The kind of an error reply without its `-`: its code, made fit to be shown.
+/// Extracts the error code from a reply without its leading `-`, and sanitizes it for display.
 pub(crate) fn error_kind(reply: &[u8]) -> String {
     let word = reply.split(|byte| matches!(byte, b' ' | b'\r' | b'\n')).next().unwrap_or_default();
     let shown = word.iter().take(MAX_ERROR_NAME).map(|byte| match byte {
@@ -211,7 +209,7 @@ fn histogram() -> Histogram<u64> {
     let most = u64::try_from(MAX_LATENCY.as_nanos()).unwrap_or(u64::MAX);
     match Histogram::new_with_bounds(1, most, SIGNIFICANT_DIGITS) {
         Ok(histogram) => histogram,
-        Err(_) => unreachable!("these bounds are allowed"),
+        Err(_) => unreachable!("the histogram parameters are valid"),
     }
 }
 
@@ -220,7 +218,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn latencies_are_kept_by_kind_and_added_up() {
+    fn latencies_are_recorded_per_command_and_merged() {
         let ms = Duration::from_millis;
         let (mut one, mut other) = (Tally::new(None), Tally::new(None));
         one.record(Kind::Get, ms(1), ms(10));
@@ -236,7 +234,7 @@ mod tests {
         assert_eq!(one.elapsed(), ms(16));
         one.add(&other);
         assert_eq!((one.elapsed(), one.bytes_sent), (ms(18), 20));
-        assert!(one.all_latencies().max() >= 1_000_000_000_000, "at the bound, not dropped");
+        assert!(one.all_latencies().max() >= 1_000_000_000_000, "clamped, not dropped");
     }
 
     #[test]
@@ -260,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn some_violations_are_shown_and_all_counted() {
+    fn all_violations_are_counted_but_examples_are_limited() {
         let mut tally = Tally::new(None);
         for number in 0..10 {
             tally.violations.add(Violation::Stale, || format!("key {number}"));

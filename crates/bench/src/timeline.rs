@@ -1,35 +1,35 @@
-//! Pure. The same by the interval: throughput and latencies over the time of a run.
+//! Pure. Records throughput and latency for each interval of a run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What comes later is not in the timeline.
+/// Later intervals are left out of the timeline.
 const MAX_INTERVALS: u64 = 20_000;
-/// Latencies are exact to one in two to the power of this: few differ within an interval.
+/// Latencies are truncated to this many bits of precision, so an interval has few distinct values.
 const PRECISION_BITS: u32 = 7;
 
-/// One interval of a timeline: a row of its CSV.
+/// One interval of a timeline, which is one row of its CSV.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct IntervalRow {
-    /// When the interval began, since the begin of the run.
+    /// The start of the interval, in seconds from the start of the measurement.
     pub seconds: f64,
-    /// Answers that were no errors, a second.
+    /// Successful replies per second.
     pub throughput: f64,
-    /// Half of their latencies were below, in microseconds; 0 without answers.
+    /// The median latency in microseconds, or 0 if there were no replies.
     pub p50_us: f64,
-    /// 99 of 100.
+    /// The 99th percentile latency in microseconds.
     pub p99_us: f64,
-    /// All.
+    /// The maximum latency in microseconds.
     pub max_us: f64,
-    /// Errors in the interval.
+    /// The number of errors in the interval.
     pub errors: u64,
-    /// Handoffs under way, the most that were seen in the interval.
+    /// The highest number of concurrent handoffs observed in the interval.
     pub handoffs: u64,
 }
 
-/// Latencies by the interval in which their answers came.
+/// Latencies grouped by the interval in which the reply arrived.
 #[derive(Debug)]
 pub(crate) struct Intervals {
     interval: Duration,
@@ -38,7 +38,7 @@ pub(crate) struct Intervals {
 
 #[derive(Debug, Default)]
 struct Part {
-    /// How often each has occurred, in microseconds.
+    /// The number of samples for each latency in microseconds.
     latencies: BTreeMap<u64, u64>,
     errors: u64,
 }
@@ -78,8 +78,8 @@ impl Intervals {
         }
     }
 
-    /// Every interval from the begin to the last one in which something came; those in between
-    /// without an answer too. The last is as long as the others, so a run's end shows as a fall.
+    /// Returns a row for every interval up to the last one with activity, including empty ones. The
+    /// last interval is treated as full-length, so throughput appears to drop at the end of a run.
     pub(crate) fn rows(&self) -> Vec<IntervalRow> {
         let count = self.parts.last_key_value().map_or(0, |(last, _)| last + 1);
         let none = Part::default();
@@ -111,8 +111,8 @@ impl Part {
     }
 }
 
-/// Notes how many handoffs were under way, as of moments in the order of time. They and the begin
-/// of the run are of the same clock.
+/// Fills in each row's handoff count from samples of `(time, handoffs in progress)`. The samples
+/// must be in chronological order and use the same clock as the run's start time.
 pub fn mark_handoffs(
     rows: &mut [IntervalRow],
     interval: Duration,
@@ -140,7 +140,7 @@ mod tests {
     const MS: fn(u64) -> Duration = Duration::from_millis;
 
     #[test]
-    fn rows_are_of_all_threads_and_without_a_gap() {
+    fn rows_merge_all_threads_and_have_no_gaps() {
         let (mut one, mut other) = (Intervals::new(MS(100)), Intervals::new(MS(100)));
         one.record(MS(1), MS(5));
         one.record(MS(3), MS(350));

@@ -1,19 +1,19 @@
-//! Pure. The values that are written: random bytes, or such that tell whose they are.
+//! Pure. Generates the values to write: random bytes, or self-describing values for `--verify`.
 
 use crate::keys::KEY_BYTES;
 use crate::random::Random;
 use crate::tally::Violation;
 
-/// A value that can be verified has at least so many bytes.
+/// The minimum size of a verifiable value.
 pub(crate) const MIN_VERIFIED_BYTES: usize = 64;
-/// Values start at different places of the pool, so that few are alike.
+/// The number of offsets into the pool at which a value can start, so that few values are equal.
 const POOL_STARTS: usize = 4 * 1024;
-/// Bytes of a value beside its filler.
+/// The size of a verifiable value without its filler.
 const FRAME_BYTES: usize = KEY_BYTES + 2 + 2 * HEX + CHECKSUM;
 const HEX: usize = 16;
 const CHECKSUM: usize = 8;
 
-/// Bytes that do not compress, to cut values from.
+/// Incompressible bytes from which values are sliced.
 #[derive(Debug)]
 pub(crate) struct Pool {
     bytes: Vec<u8>,
@@ -29,7 +29,7 @@ impl Pool {
         Self { bytes }
     }
 
-    /// So many bytes; which ones follows from the number.
+    /// Returns a slice of length `bytes`, at an offset derived from `number`.
     #[inline]
     pub(crate) fn slice(&self, number: u64, bytes: usize) -> &[u8] {
         let start = (number % POOL_STARTS as u64) as usize;
@@ -37,17 +37,17 @@ impl Pool {
     }
 }
 
-/// What a verifiable value says of itself besides its key.
+/// Identifies the write that produced a verifiable value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Stamp {
-    /// Which run of this program wrote it.
+    /// The run that wrote the value.
     pub(crate) run: u64,
-    /// The how-manieth write to its key in that run, from 1.
+    /// The sequence number of the write for its key within that run, starting at 1.
     pub(crate) counter: u64,
 }
 
 impl Stamp {
-    /// Writes a value of so many bytes in the place of another one: key, stamp, filler, checksum.
+    /// Replaces `out` with a value of `value_bytes` bytes: key, stamp, filler and checksum.
     pub(crate) fn write(
         self,
         out: &mut Vec<u8>,
@@ -63,7 +63,7 @@ impl Stamp {
         out.extend_from_slice(&checksum(out));
     }
 
-    /// Reads a value's stamp if the value is whole and this key's.
+    /// Reads the stamp from a value, after checking that the value is intact and belongs to `key`.
     pub(crate) fn read(key: &[u8; KEY_BYTES], value: &[u8]) -> Result<Self, Violation> {
         let (body, sum) = value.split_last_chunk::<CHECKSUM>().ok_or(Violation::Damaged)?;
         if *sum != *checksum(body) {
@@ -96,7 +96,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_value_tells_its_stamp_to_its_key_alone(
+        fn stamp_is_read_only_from_an_intact_value_of_the_same_key(
             number in 0_u64..1_000, run: u64, counter: u64,
             bytes in MIN_VERIFIED_BYTES..500, at: prop::sample::Index, flip in 1_u8..=255,
         ) {
@@ -114,7 +114,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_of_the_pool_do_not_repeat() {
+    fn pool_slices_differ() {
         let pool = Pool::new(1, 100);
         assert_eq!(pool.slice(3, 100).len(), 100);
         assert_ne!(pool.slice(3, 100), pool.slice(4, 100));

@@ -1,4 +1,4 @@
-//! Pure. What one client asks, and what it makes of the answers.
+//! Pure. Generates one client's requests, and records and verifies the replies.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,40 +16,40 @@ use crate::random::Random;
 use crate::tally::{OTHER_ERRORS, Tally, Violation, error_kind};
 use crate::values::{Pool, Stamp};
 
-/// The kind of errors of requests whose connection was lost.
+/// The error kind for requests that were in flight when their connection was lost.
 const CONNECTION_ERROR: &str = "connection";
 
-/// The requests of one client.
+/// The request generator and in-flight queue of one client.
 #[derive(Debug)]
 pub(crate) struct Workload {
     random: Random,
     sampler: Sampler,
     mix: Mix,
-    /// The keys that it writes before the run.
+    /// The keys that this client writes during preload.
     own: Share,
-    /// The keys that it asks for.
+    /// The keys that this client accesses after preload.
     share: Share,
     pool: Arc<Pool>,
     value_bytes: usize,
-    /// The latest value, if answers are judged.
+    /// A reusable buffer for building verifiable values.
     value: Vec<u8>,
     ledger: Option<Ledger>,
     in_flight: VecDeque<Pending>,
 }
 
-/// A request without an answer.
+/// A request that is waiting for its reply.
 #[derive(Clone, Copy, Debug)]
 struct Pending {
     kind: Kind,
     place: usize,
-    /// Of a change, if answers are judged.
+    /// The sequence number of a write under `--verify`, otherwise 0.
     counter: u64,
-    /// When it was sent, or meant to be sent.
+    /// When the request was sent or, in an open loop, scheduled.
     start: Duration,
 }
 
 impl Workload {
-    /// Of the client with that number. The run is a number that no other run has.
+    /// Creates the workload for the client with index `client`. `run` uniquely identifies the run.
     pub(crate) fn new(plan: &Plan, client: u32, pool: Arc<Pool>, run: u64) -> Self {
         let own = Share::of_client(plan.keys, client, plan.clients);
         let share = if plan.verify { own } else { Share::whole(plan.keys) };
@@ -67,17 +67,16 @@ impl Workload {
         }
     }
 
-    /// How many keys it writes before the run.
+    /// The number of keys that this client writes during preload.
     pub(crate) const fn preloads(&self) -> u64 {
         self.own.keys
     }
 
-    /// Requests without an answer.
     pub(crate) fn in_flight(&self) -> u64 {
         self.in_flight.len() as u64
     }
 
-    /// Appends the `SET` of the key at this place of its own.
+    /// Appends a `SET` for the key at the given index in this client's own share.
     pub(crate) fn push_preload(&mut self, out: &mut BytesMut, place: u64) {
         self.push_request(out, Kind::Set, self.own, place, Duration::ZERO);
     }
@@ -100,7 +99,7 @@ impl Workload {
         start: Duration,
     ) {
         let key = key(kind, share.number(place));
-        // Places are below the size of a ledger, which is in memory, wherever there is one.
+        // Only the ledger uses this index, and with a ledger it always fits in a `usize`.
         let place = usize::try_from(place).unwrap_or(usize::MAX);
         let is_change = matches!(kind, Kind::Set | Kind::Del);
         let stamp = self.ledger.as_mut().filter(|_| is_change).map(|ledger| ledger.change(place));
@@ -124,17 +123,17 @@ impl Workload {
         self.in_flight.push_back(Pending { kind, place, counter, start });
     }
 
-    /// All requests without an answer are sent now.
+    /// Sets the start time of all in-flight requests to `now`.
     pub(crate) fn mark_sent(&mut self, now: Duration) {
         for pending in &mut self.in_flight {
             pending.start = now;
         }
     }
 
-    /// Takes in the answer to the oldest request. All times are since the begin.
+    /// Processes the reply to the oldest request. `now` is measured from the start of the phase.
     ///
     /// # Errors
-    /// There is no request.
+    /// Fails if no request is in flight.
     #[inline]
     pub(crate) fn answer(
         &mut self,
@@ -159,7 +158,7 @@ impl Workload {
         Ok(())
     }
 
-    /// The connection is lost: no request without an answer gets one.
+    /// Counts all in-flight requests as failed after the connection was lost.
     pub(crate) fn lose(&mut self, now: Duration, tally: &mut Tally) {
         while let Some(pending) = self.in_flight.pop_front() {
             self.fail(pending, CONNECTION_ERROR, now, tally);
@@ -188,8 +187,7 @@ impl Workload {
     }
 }
 
-/// Compares an answer with what may be answered. A reply of another type than the request's is
-/// damaged.
+/// Checks a reply against the ledger. A reply of the wrong type counts as damaged.
 fn judge(
     ledger: &mut Ledger,
     pending: Pending,
@@ -221,7 +219,7 @@ fn judge(
     }
 }
 
-/// The content of a bulk string; inside `None` for the null.
+/// Parses a bulk string. Returns `Some(None)` for a null reply and `None` for any other type.
 fn bulk(reply: &[u8]) -> Option<Option<&[u8]>> {
     if matches!(reply, b"$-1\r\n" | b"_\r\n") {
         return Some(None);

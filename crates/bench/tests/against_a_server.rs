@@ -1,4 +1,4 @@
-//! Whole runs against a server in this process: what is outside is played, nothing else.
+//! Runs complete benchmarks against an in-process RESP server that can inject faults.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,23 +14,23 @@ use shell::clock::SystemClock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-/// What a server does besides what it should.
+/// A fault that the test server injects.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Fault {
     None,
-    /// It answers nothing between these moments after its start.
+    /// Holds back all replies between these two times, measured from the server's start.
     Stall(Duration, Duration),
-    /// Each so-manieth command is answered `OK` and forgotten if it is a `SET`.
+    /// If the nth command is a `SET`, acknowledges it without storing the value. Repeats every n.
     Forgets(u64),
-    /// Each so-manieth command gets an error.
+    /// Replies to every nth command with an error.
     Refuses(u64),
-    /// Each so-manieth command ends the connection.
+    /// Closes the connection on every nth command.
     HangsUp(u64),
-    /// Who does not give this password is refused.
+    /// Rejects clients that have not authenticated with this password.
     Password(&'static str),
 }
 
-/// A RESP server with the commands that are measured.
+/// A RESP server that implements the benchmarked commands.
 struct Server {
     fault: Fault,
     began: Instant,
@@ -39,7 +39,7 @@ struct Server {
 }
 
 impl Server {
-    /// Starts it; where it listens.
+    /// Starts the server and returns its address.
     async fn start(fault: Fault) -> (String, Arc<Self>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("bound").to_string();
@@ -76,7 +76,7 @@ impl Server {
         }
     }
 
-    /// False to hang up.
+    /// Executes one command. Returns false if the connection should be closed.
     fn answer(&self, args: &[Vec<u8>], is_admitted: &mut bool, out: &mut BytesMut) -> bool {
         let (name, key) = (args[0].as_slice(), &args[1]);
         if name == b"AUTH" {
@@ -129,7 +129,7 @@ struct Line {
     plan: Plan,
 }
 
-/// A short run, with these options besides. It is over after 2,000 requests, unless they say when.
+/// A short run with additional `options`. It sends 2,000 requests unless they set a duration.
 fn plan(target: &str, options: &str) -> Plan {
     let usual = "bench --clients 4 --threads 2 --value-size 100 --keys 200 \
         --distribution zipf --mix get=4,set=4,incr=1,del=1,exists=1 --connect-timeout 20 --target";
@@ -142,14 +142,14 @@ async fn measure(plan: &Plan) -> Result<Outcome, RunError> {
 }
 
 #[tokio::test]
-async fn every_request_is_sent_and_answered_once() {
+async fn every_request_is_sent_and_counted_once() {
     for load in ["", "--pipeline 7", "--rate 20000", "--pipeline 16 --rate 50000"] {
         let (target, server) = Server::start(Fault::None).await;
         let plan = plan(&target, &format!("--preload --verify {load}"));
         let progress = Arc::new(Progress::default());
         let outcome = run(&plan, SystemClock::new(), progress.clone()).await.expect("a run");
         assert_eq!((outcome.operations, outcome.errors, outcome.violations), (2_000, 0, 0));
-        assert_eq!(server.commands.load(Ordering::Relaxed), 2_200, "with the keys before");
+        assert_eq!(server.commands.load(Ordering::Relaxed), 2_200, "includes the preload");
         assert_eq!(progress.now(), (Phase::Measuring, 2_000));
         assert_eq!(outcome.kinds.values().map(|kind| kind.operations).sum::<u64>(), 2_000);
         assert_eq!(outcome.kinds.len(), 5);
@@ -158,10 +158,10 @@ async fn every_request_is_sent_and_answered_once() {
     }
 }
 
-/// A server that stands still for 400 ms. In a closed loop each client meets that once; whoever
-/// would have sent in the meantime is in an open loop's latencies.
+/// The server stalls for 400 ms. In a closed loop, only one request per client sees the stall. An
+/// open loop also counts the delay of every request that was scheduled during it.
 #[tokio::test]
-async fn an_open_loop_counts_what_waits_behind_a_stall() {
+async fn open_loop_avoids_coordinated_omission() {
     let stall = Fault::Stall(Duration::from_millis(100), Duration::from_millis(500));
     let (target, _) = Server::start(stall).await;
     let closed = measure(&plan(&target, "--clients 2 --seconds 1")).await.expect("a run");
@@ -172,14 +172,14 @@ async fn an_open_loop_counts_what_waits_behind_a_stall() {
     let (target, _) = Server::start(stall).await;
     let open = measure(&plan(&target, "--clients 2 --seconds 1 --rate 500")).await.expect("a run");
     assert_eq!(open.operations, 500);
-    // Some 400 of 1000 ms are stalled: of the requests meant to be sent then, evenly spread over
-    // that time, each waits for its end.
+    // About 400 of the 1000 ms are stalled, and every request scheduled in that window waits until
+    // the stall ends.
     assert!(open.latency.p90_us > 100_000.0, "{open:?}");
     assert!(open.latency.max_us > 300_000.0, "{open:?}");
 }
 
 #[tokio::test]
-async fn lost_writes_are_found() {
+async fn lost_writes_are_detected() {
     let (target, _) = Server::start(Fault::Forgets(50)).await;
     let outcome = measure(&plan(&target, "--verify --preload")).await.expect("a run");
     assert!(outcome.violations > 0 && !outcome.violation_examples.is_empty(), "{outcome:?}");
@@ -188,7 +188,7 @@ async fn lost_writes_are_found() {
 }
 
 #[tokio::test]
-async fn errors_are_counted_and_make_no_violations() {
+async fn errors_are_counted_but_are_not_violations() {
     let (target, _) = Server::start(Fault::Refuses(100)).await;
     let outcome = measure(&plan(&target, "--verify")).await.expect("a run");
     assert_eq!(outcome.error_kinds.get("TRYAGAIN"), Some(&20));
@@ -196,7 +196,7 @@ async fn errors_are_counted_and_make_no_violations() {
 }
 
 #[tokio::test]
-async fn lost_connections_come_back() {
+async fn clients_reconnect_after_a_lost_connection() {
     for load in ["--verify", "--verify --rate 20000"] {
         let (target, _) = Server::start(Fault::HangsUp(500)).await;
         let outcome = measure(&plan(&target, load)).await.expect("a run");
@@ -218,7 +218,7 @@ async fn a_timeline_covers_the_run() {
 }
 
 #[tokio::test]
-async fn what_keeps_a_run_from_beginning_is_said() {
+async fn startup_failures_are_explained() {
     let (target, _) = Server::start(Fault::Password("right")).await;
     let file = tempfile::NamedTempFile::new().expect("a file");
     let with = |word: &str| {

@@ -1,6 +1,6 @@
-//! Pure. Scales: values to places, and where the marks are.
+//! Pure. Axis scales: maps values to positions, and chooses and formats the ticks.
 
-/// How values become places.
+/// A linear or logarithmic mapping from values to positions.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Scale {
     low: f64,
@@ -8,19 +8,19 @@ pub(crate) struct Scale {
     logarithmic: bool,
 }
 
-/// Values that span more than so many times are shown on a logarithmic scale.
+/// A scale is logarithmic if its largest value exceeds the smallest by more than this factor.
 const LOGARITHMIC_FROM: f64 = 20.0;
-/// The most marks of a linear scale.
+/// The maximum number of tick intervals on a linear scale.
 const MAX_MARKS: f64 = 7.0;
 
 impl Scale {
-    /// From 0 to a bit more than the highest.
+    /// A linear scale from 0 to slightly above `highest`.
     pub(crate) fn from_zero(highest: f64) -> Self {
         let high = if highest > 0.0 { highest * 1.05 } else { 1.0 };
         Self { low: 0.0, high, logarithmic: false }
     }
 
-    /// Over values to be told apart: logarithmic where the largest is many times the smallest.
+    /// A scale that spans `values`. It is logarithmic if they are positive and far apart.
     pub(crate) fn over(values: &[f64]) -> Self {
         let low = values.iter().copied().fold(f64::INFINITY, f64::min);
         let high = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
@@ -28,7 +28,7 @@ impl Scale {
         if high > low { Self { low, high, logarithmic } } else { Self::around(low) }
     }
 
-    /// Over positive values on a logarithmic scale, with room on either side.
+    /// A logarithmic scale that spans the positive values, with a margin at both ends.
     pub(crate) fn logarithmic(values: &[f64]) -> Self {
         let positive = || values.iter().copied().filter(|value| *value > 0.0);
         let low = positive().fold(f64::INFINITY, f64::min);
@@ -40,7 +40,6 @@ impl Scale {
         }
     }
 
-    /// Exactly these bounds.
     pub(crate) fn between(low: f64, high: f64) -> Self {
         if high > low { Self { low, high, logarithmic: false } } else { Self::around(low) }
     }
@@ -50,7 +49,7 @@ impl Scale {
         Self { low: value - 1.0, high: value + 1.0, logarithmic: false }
     }
 
-    /// Where the value is, with 0 at the low end and 1 at the high one.
+    /// The position of `value`, from 0 at the low end to 1 at the high end.
     pub(crate) fn place(&self, value: f64) -> f64 {
         let share = if self.logarithmic {
             (value.max(self.low) / self.low).ln() / (self.high / self.low).ln()
@@ -60,7 +59,7 @@ impl Scale {
         share.clamp(0.0, 1.0)
     }
 
-    /// Round values for marks.
+    /// Round values at which to draw ticks.
     pub(crate) fn marks(&self) -> Vec<f64> {
         if self.logarithmic { self.logarithmic_marks() } else { self.linear_marks() }
     }
@@ -77,7 +76,7 @@ impl Scale {
             .collect()
     }
 
-    /// 1, 2 and 5 of each power of ten; only the powers where that would be too many.
+    /// Ticks at 1, 2 and 5 times each power of ten, or only at the powers if the range is wide.
     fn logarithmic_marks(&self) -> Vec<f64> {
         let (first, last) = (self.low.log10().floor(), self.high.log10().ceil());
         let within = |mark: &f64| (self.low..=self.high).contains(mark);
@@ -90,13 +89,13 @@ impl Scale {
     }
 }
 
-/// Whether only a logarithmic scale tells the small ones apart.
+/// Whether the values are so far apart that only a logarithmic scale separates the small ones.
 pub(crate) fn is_wide(values: &[f64]) -> bool {
     let least = values.iter().copied().filter(|value| *value > 0.0).fold(f64::INFINITY, f64::min);
     values.iter().any(|value| *value > least * LOGARITHMIC_FROM)
 }
 
-/// A number as short as it can be read: `1.5 k`, `20 M`, `0.25`.
+/// Formats a number compactly: `15 k`, `20 M`, `0.25`.
 pub(crate) fn short(value: f64) -> String {
     let (scaled, unit) = match value.abs() {
         size if size >= 1e9 => (value / 1e9, " G"),
@@ -110,7 +109,7 @@ pub(crate) fn short(value: f64) -> String {
     format!("{text}{unit}")
 }
 
-/// Microseconds with the unit that fits.
+/// Formats a duration given in microseconds with a suitable unit.
 pub(crate) fn time(micros: f64) -> String {
     match micros {
         us if us >= 1e6 => format!("{} s", short(us / 1e6)),
@@ -144,7 +143,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn marks_are_few_and_within(low in 0.001..1e6, factor in 1.0..1e6) {
+        fn ticks_are_few_and_within_the_scale(low in 0.001..1e6, factor in 1.0..1e6) {
             for scale in [Scale::over(&[low, low * factor]), Scale::from_zero(low * factor)] {
                 let marks = scale.marks();
                 prop_assert!(marks.len() <= 16, "{marks:?}");

@@ -1,4 +1,4 @@
-//! Pure. How many keys each server has, beside the mean.
+//! Pure. A bar chart of the number of keys per shard, compared with the mean.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,17 +7,16 @@ use super::font;
 use super::frame::{self, Entry, Mark, Panel, SMALL_SIZE, Side, dashes};
 use super::scene::{Anchor, BLACK, SERIES, Scene, WHITE};
 
-/// The most series beside each other: as many as there are colours.
+/// Each series needs its own colour.
 pub(super) const MAX_SERIES: usize = SERIES.len();
 
-/// A row of the CSV: one bar.
+/// A CSV row, which becomes one bar.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(super) struct DistributionRow {
-    /// What is compared, as `classic`.
+    /// The name of the series, such as `classic`.
     pub(super) series: String,
-    /// Whose keys.
+    /// The name of the shard.
     pub(super) server: String,
-    /// How many.
     pub(super) keys: f64,
 }
 
@@ -47,7 +46,7 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
     let texts: Vec<String> = levels.iter().map(|level| grouped(*level)).collect();
     let text = format!("mean: {} keys", texts.join(", "));
     legend.push(Entry { text, colour: BLACK, mark: Mark::Dashes });
-    let title = title.unwrap_or("Keys of each server");
+    let title = title.unwrap_or("Keys per shard");
     let (mut scene, panel) = frame::begin(title, caption, &legend);
     let panel = panel.without_right_axis();
     let highest = rows.iter().map(|row| row.keys).fold(0.0, f64::max);
@@ -60,12 +59,12 @@ pub(crate) fn draw(rows: &[DistributionRow], caption: &str, title: Option<&str>)
         dashes(&mut scene, (panel.left, panel.right), panel.y(scale.place(level)), BLACK);
     }
     panel.names_below(&mut scene, &servers.iter().map(|name| (*name).into()).collect::<Vec<_>>());
-    panel.name_below(&mut scene, "server");
+    panel.name_below(&mut scene, "shard");
     panel.outline(&mut scene);
     scene
 }
 
-/// A group of bars for each server, with their values where there is room.
+/// Draws a group of bars for each shard, labelled with their values if those fit.
 fn draw_bars(scene: &mut Scene, panel: &Panel, scale: &Scale, groups: &[Vec<f64>]) {
     let part = (panel.right - panel.left) / groups.len().max(1) as f64;
     let count = groups.iter().map(Vec::len).max().unwrap_or(1).max(1);
@@ -79,7 +78,7 @@ fn draw_bars(scene: &mut Scene, panel: &Panel, scale: &Scale, groups: &[Vec<f64>
             let top = panel.y(scale.place(*keys));
             scene.fill((x + 0.5, top), (x + width - 0.5, panel.bottom), colour, 1.0);
             if is_room {
-                // At the foot, where no line for the mean crosses it.
+                // Put the label at the foot of the bar, where the mean line cannot cross it.
                 let at = (x + width / 2.0, panel.bottom - 10.0);
                 scene.text(&grouped(*keys), at, SMALL_SIZE, Anchor::Middle, WHITE);
             }
@@ -103,7 +102,7 @@ fn in_order<'a>(names: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     seen
 }
 
-/// A whole number with commas.
+/// Formats a whole number with thousands separators.
 fn grouped(number: f64) -> String {
     let digits = format!("{number:.0}");
     let mut text = String::new();

@@ -1,20 +1,20 @@
-//! Pure. The font of charts: DejaVu Sans, which is part of the program.
+//! Pure. Measures and rasterizes text in DejaVu Sans, which is embedded in the binary.
 
 use ab_glyph::{Font, FontRef, PxScale, PxScaleFont, ScaleFont};
 
-/// As it is named in an SVG, where the reader's own font is used.
+/// The font family in an SVG, which is displayed with the viewer's own fonts.
 pub(crate) const FAMILY: &str = "DejaVu Sans, Verdana, sans-serif";
-/// Height of a capital letter, of the font's size.
+/// The height of a capital letter, as a fraction of the font size.
 const CAPITAL: f64 = 0.73;
 
-/// A line of text at a size.
+/// The embedded font at one size, for laying out single lines of text.
 pub(crate) struct Line {
     font: PxScaleFont<FontRef<'static>>,
     size: f64,
 }
 
 impl Line {
-    /// Of a font of this size, in pixels. `None` if the font in the program is damaged.
+    /// Loads the font at `size` pixels. Returns `None` if the embedded font is corrupt.
     pub(crate) fn new(size: f64) -> Option<Self> {
         let font = FontRef::try_from_slice(dejavu::sans::regular()).ok()?;
         let em = font.height_unscaled() / font.units_per_em()?;
@@ -22,18 +22,17 @@ impl Line {
         Some(Self { font: font.into_scaled(scale), size })
     }
 
-    /// Width in pixels.
     pub(crate) fn width(&self, text: &str) -> f64 {
         self.places(text).1
     }
 
-    /// Height of its capitals in pixels.
+    /// The height of a capital letter in pixels.
     pub(crate) fn capital(&self) -> f64 {
         self.size * CAPITAL
     }
 
-    /// Calls back for each pixel that the text touches, with how much of it. The text begins at
-    /// the left, and its capitals reach from 0 down to their height.
+    /// Calls `pixel` with the position and coverage of every pixel that the text touches. The
+    /// origin is at the left edge of the text, level with the top of the capital letters.
     pub(crate) fn draw(&self, text: &str, mut pixel: impl FnMut(i32, i32, f64)) {
         for (letter, x) in self.places(text).0 {
             let mut glyph = self.font.scaled_glyph(letter);
@@ -48,7 +47,7 @@ impl Line {
         }
     }
 
-    /// Where each letter begins, and where the text ends.
+    /// Returns the x position of each character, and the total width.
     fn places(&self, text: &str) -> (Vec<(char, f64)>, f64) {
         let (mut places, mut x, mut before) = (Vec::new(), 0.0, None);
         for letter in text.chars() {
@@ -63,7 +62,7 @@ impl Line {
     }
 }
 
-/// Width of a text in pixels.
+/// The width of `text` in pixels at the given font size.
 pub(crate) fn width(text: &str, size: f64) -> f64 {
     Line::new(size).map_or(0.0, |line| line.width(text))
 }

@@ -1,4 +1,4 @@
-//! Pure. What all charts have around them: title, legend, axes, caption.
+//! Pure. The elements that all charts share: title, legend, axes and caption.
 
 use super::axis::Scale;
 use super::font;
@@ -6,7 +6,7 @@ use super::scene::{Anchor, BLACK, Colour, GREY, LIGHT, Scene};
 
 const WIDTH: f64 = 960.0;
 const HEIGHT: f64 = 560.0;
-/// Room for an axis with its marks and its name.
+/// The width reserved for a vertical axis with its ticks and title.
 const SIDE: f64 = 92.0;
 const EDGE: f64 = 16.0;
 const TITLE_SIZE: f64 = 18.0;
@@ -14,9 +14,9 @@ const TEXT_SIZE: f64 = 13.0;
 pub(crate) const SMALL_SIZE: f64 = 11.0;
 const LEGEND_LINE: f64 = 22.0;
 const CAPTION_LINE: f64 = 16.0;
-/// From the bottom of the plot to the end of its axis' name.
+/// The height reserved for the horizontal axis with its ticks and title.
 const BELOW: f64 = 62.0;
-/// The least room between two marks' texts.
+/// The minimum gap between two tick labels.
 const GAP: f64 = 8.0;
 
 /// One entry of a legend.
@@ -27,7 +27,7 @@ pub(crate) struct Entry {
     pub(crate) mark: Mark,
 }
 
-/// How an entry of the legend looks.
+/// The symbol of a legend entry.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Mark {
     Line,
@@ -35,7 +35,7 @@ pub(crate) enum Mark {
     Area(f64),
 }
 
-/// A rectangle in which values are drawn.
+/// A rectangular plot area.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Panel {
     pub(crate) left: f64,
@@ -51,7 +51,7 @@ pub(crate) enum Side {
     Right,
 }
 
-/// The scene with what is said around the chart, and the room that is left.
+/// Creates a scene with a title, legend and caption. Returns it with the remaining plot area.
 pub(crate) fn begin(title: &str, caption: &str, entries: &[Entry]) -> (Scene, Panel) {
     let mut scene = Scene::new(WIDTH, HEIGHT);
     let title = fit(title, TITLE_SIZE, WIDTH - 2.0 * EDGE);
@@ -68,7 +68,7 @@ pub(crate) fn begin(title: &str, caption: &str, entries: &[Entry]) -> (Scene, Pa
     (scene, Panel { left: SIDE, right: WIDTH - SIDE, top, bottom })
 }
 
-/// Draws the legend in as many lines as it needs; where it ends.
+/// Draws the legend, wrapping as needed. Returns the y coordinate below it.
 fn legend(scene: &mut Scene, entries: &[Entry]) -> f64 {
     const SAMPLE: f64 = 26.0;
     let (mut x, mut y) = (EDGE, 54.0);
@@ -91,7 +91,6 @@ fn legend(scene: &mut Scene, entries: &[Entry]) -> f64 {
     if entries.is_empty() { 54.0 } else { y + 24.0 }
 }
 
-/// A horizontal line of dashes.
 pub(crate) fn dashes(scene: &mut Scene, (from, to): (f64, f64), y: f64, colour: Colour) {
     let mut x = from;
     while x < to {
@@ -101,29 +100,29 @@ pub(crate) fn dashes(scene: &mut Scene, (from, to): (f64, f64), y: f64, colour: 
 }
 
 impl Panel {
-    /// The same, and the room of the axis that it does not have.
+    /// Widens the panel into the space reserved for a right axis.
     pub(crate) const fn without_right_axis(self) -> Self {
         Self { right: WIDTH - 2.0 * EDGE, ..self }
     }
 
-    /// Where a share of the width is.
+    /// Converts a fraction of the panel's width to an x coordinate.
     pub(crate) fn x(&self, share: f64) -> f64 {
         self.left + share * (self.right - self.left)
     }
 
-    /// Where a share of the height is, from below.
+    /// Converts a fraction of the panel's height, measured from the bottom, to a y coordinate.
     pub(crate) fn y(&self, share: f64) -> f64 {
         self.bottom - share * (self.bottom - self.top)
     }
 
-    /// The outline, over the areas and below the lines.
+    /// Draws the panel's border on top of whatever has been drawn so far.
     pub(crate) fn outline(&self, scene: &mut Scene) {
         let Self { left, right, top, bottom } = *self;
         let corners = [(left, top), (right, top), (right, bottom), (left, bottom), (left, top)];
         scene.line(&corners, GREY, 1.0);
     }
 
-    /// An axis of values with its marks; lines across the panel from the left one.
+    /// Draws a vertical axis with its ticks. The left axis also draws the grid lines.
     pub(crate) fn value_axis(
         &self,
         scene: &mut Scene,
@@ -152,7 +151,7 @@ impl Panel {
         scene.upright(name, (edge + (SIDE - EDGE) * out, middle), TEXT_SIZE, colour);
     }
 
-    /// Marks below the panel, from left to right; those whose text has no room have none.
+    /// Draws ticks below the panel from left to right, omitting labels that would overlap.
     pub(crate) fn marks_below(&self, scene: &mut Scene, marks: &[(f64, String)]) {
         let mut end = f64::NEG_INFINITY;
         for (x, text) in marks {
@@ -165,7 +164,7 @@ impl Panel {
         }
     }
 
-    /// Names below the panel, each within its part of the width, in two lines if need be.
+    /// Draws evenly spaced category labels below the panel, each on up to two lines.
     pub(crate) fn names_below(&self, scene: &mut Scene, names: &[String]) {
         let part = (self.right - self.left) / names.len().max(1) as f64;
         let mut x = self.left + part / 2.0;
@@ -177,14 +176,14 @@ impl Panel {
         }
     }
 
-    /// The name of the axis below.
+    /// Draws the title of the horizontal axis.
     pub(crate) fn name_below(&self, scene: &mut Scene, name: &str) {
         let at = (f64::midpoint(self.left, self.right), self.bottom + 48.0);
         scene.text(name, at, TEXT_SIZE, Anchor::Middle, BLACK);
     }
 }
 
-/// The name in one line or two, cut where that is not enough.
+/// Splits a label into at most two lines, and truncates what still does not fit.
 fn two_lines(name: &str, room: f64) -> Vec<String> {
     if font::width(name, SMALL_SIZE) <= room {
         return vec![name.to_owned()];
@@ -200,7 +199,7 @@ fn two_lines(name: &str, room: f64) -> Vec<String> {
     }
 }
 
-/// The text, cut where it would be wider.
+/// Truncates `text` with an ellipsis if it is wider than the available space.
 fn fit(text: &str, size: f64, room: f64) -> String {
     if font::width(text, size) <= room {
         return text.to_owned();
@@ -216,7 +215,7 @@ fn fit(text: &str, size: f64, room: f64) -> String {
     format!("{cut}…")
 }
 
-/// The text in lines of this width, broken at spaces.
+/// Wraps `text` at spaces to the available width.
 fn wrap(text: &str, size: f64, room: f64) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split_whitespace() {
@@ -228,7 +227,7 @@ fn wrap(text: &str, size: f64, room: f64) -> Vec<String> {
             lines.push(word.to_owned());
         }
     }
-    // A separator at a line's end or begin separates nothing.
+    // Drop separators that ended up at the start or end of a line.
     let bare = |line: &String| line.trim_matches(['·', ' ']).to_owned();
     lines.iter().map(bare).map(|line| fit(&line, size, room)).collect()
 }

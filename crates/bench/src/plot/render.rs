@@ -1,4 +1,4 @@
-//! Pure. A scene as an SVG or as a PNG. Neither depends on what the machine has installed.
+//! Pure. Renders a scene as SVG or PNG. The output does not depend on installed fonts.
 
 use std::convert::Infallible;
 
@@ -14,14 +14,13 @@ use plotters_svg::SVGBackend;
 use super::font::{FAMILY, Line};
 use super::scene::{Anchor, Colour, Scene, Shape, Text, WHITE};
 
-/// Pixels of the PNG for one of the scene.
+/// PNG pixels per scene pixel.
 const PNG_SCALE: u32 = 2;
-/// What is drawn for one pixel of the PNG, in each direction: edges become smooth.
+/// The supersampling factor in each direction, for anti-aliasing.
 const SAMPLES: u32 = 2;
-/// An SVG's font is `size / 1.24` to its backend.
+/// The SVG backend divides font sizes by this factor.
 const SVG_SIZE: f64 = 1.24;
 
-/// The scene as the text of an SVG file.
 pub(crate) fn svg(scene: &Scene) -> anyhow::Result<String> {
     let mut text = String::new();
     let mut backend = SVGBackend::with_string(&mut text, size(scene, 1));
@@ -33,11 +32,10 @@ pub(crate) fn svg(scene: &Scene) -> anyhow::Result<String> {
     Ok(text)
 }
 
-/// The scene as the bytes of a PNG file.
 pub(crate) fn png(scene: &Scene) -> anyhow::Result<Vec<u8>> {
     let scale = PNG_SCALE * SAMPLES;
     let (wide, high) = size(scene, scale);
-    // White, as paper.
+    // Start with a white background.
     let mut fine = vec![u8::MAX; 3 * wide as usize * high as usize];
     draw(scene, f64::from(scale), &mut BitMapBackend::with_buffer(&mut fine, (wide, high)))?;
     let pixels = shrink(&fine, wide as usize, high as usize);
@@ -49,7 +47,7 @@ fn size(scene: &Scene, scale: u32) -> (u32, u32) {
     (pixels(scene.width), pixels(scene.height))
 }
 
-/// One pixel of the means of each square of samples.
+/// Downsamples the image by averaging each square of samples into one pixel.
 fn shrink(fine: &[u8], wide: usize, high: usize) -> Vec<u8> {
     let samples = SAMPLES as usize;
     let mut pixels = Vec::with_capacity(fine.len() / samples / samples);
@@ -108,7 +106,7 @@ fn draw<B: DrawingBackend>(scene: &Scene, scale: f64, backend: &mut B) -> anyhow
 }
 
 fn failed(error: &dyn std::fmt::Display) -> anyhow::Error {
-    anyhow!("the chart cannot be drawn: {error}; please report it")
+    anyhow!("cannot render the chart: {error}; please report this bug")
 }
 
 fn pixel(length: f64) -> i32 {

@@ -1,13 +1,12 @@
-//! Pure. A drawing as a list of shapes, in pixels from the upper left.
+//! Pure. A drawing as a list of shapes, with coordinates in pixels from the top left corner.
 
-/// A colour: red, green, blue.
 pub(crate) type Colour = (u8, u8, u8);
 
 pub(crate) const WHITE: Colour = (0xff, 0xff, 0xff);
 pub(crate) const BLACK: Colour = (0x22, 0x22, 0x22);
 pub(crate) const GREY: Colour = (0x66, 0x66, 0x66);
 pub(crate) const LIGHT: Colour = (0xdd, 0xdd, 0xdd);
-/// Told apart by people who see few colours, too (Okabe and Ito).
+/// The Okabe-Ito palette, which is distinguishable with colour blindness.
 pub(crate) const SERIES: [Colour; 6] = [
     (0x00, 0x72, 0xb2),
     (0xd5, 0x5e, 0x00),
@@ -17,7 +16,7 @@ pub(crate) const SERIES: [Colour; 6] = [
     (0x56, 0xb4, 0xe9),
 ];
 
-/// Where a text is, seen from its point.
+/// The horizontal alignment of a text relative to its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Anchor {
     Start,
@@ -25,7 +24,7 @@ pub(crate) enum Anchor {
     End,
 }
 
-/// What is drawn, the first below the next.
+/// An element of a scene. Later shapes are drawn on top of earlier ones.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Shape {
     Box { from: (f64, f64), to: (f64, f64), colour: Colour, opacity: f64 },
@@ -34,20 +33,20 @@ pub(crate) enum Shape {
     Text(Text),
 }
 
-/// A line of text, centred vertically on its point.
+/// A line of text, centred vertically on its position.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Text {
     pub(crate) text: String,
     pub(crate) at: (f64, f64),
-    /// Size of the font in pixels.
+    /// The font size in pixels.
     pub(crate) size: f64,
     pub(crate) anchor: Anchor,
-    /// Read from below.
+    /// Whether the text is rotated to read from bottom to top.
     pub(crate) upright: bool,
     pub(crate) colour: Colour,
 }
 
-/// A drawing of this size.
+/// A drawing and its size in pixels.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Scene {
     pub(crate) width: f64,

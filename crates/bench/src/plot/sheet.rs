@@ -1,4 +1,4 @@
-//! Pure. Reads a table as `ringkv bench` wrote it, or as a spreadsheet saved it again.
+//! Pure. Reads a CSV written by `ringkv bench`, even after a spreadsheet has re-saved it.
 
 use anyhow::{Context as _, anyhow, ensure};
 use csv::StringRecord;
@@ -10,7 +10,7 @@ use crate::number;
 use crate::table::{Layout, records};
 
 const MAX_ROWS: usize = 200_000;
-/// Spreadsheets write booleans in the language of their user.
+/// Spreadsheets write booleans in the user's language.
 const BOOLEANS: [(&str, &str); 8] = [
     ("true", "false"),
     ("1", "0"),
@@ -21,16 +21,16 @@ const BOOLEANS: [(&str, &str); 8] = [
     ("vero", "falso"),
     ("waar", "onwaar"),
 ];
-/// What spreadsheets write for a failed formula. A row that starts with one is not a remark.
+/// The error values of failed formulas. A row that starts with one is not a comment.
 const ERRORS: [&str; 6] = ["#DIV/0!", "#N/A", "#NAME?", "#NUM!", "#REF!", "#VALUE!"];
 
-/// The cells of a table.
+/// A parsed CSV file.
 pub(super) struct Sheet {
-    /// The lines that start with `#`, joined.
+    /// The comment lines (those that start with `#`), joined by spaces.
     pub(super) caption: String,
     pub(super) columns: Vec<String>,
     rows: Vec<StringRecord>,
-    /// The decimal mark, if the file shows it.
+    /// The decimal mark, if it can be inferred.
     decimal: Option<char>,
 }
 
@@ -38,19 +38,19 @@ impl Sheet {
     /// Reads the table below the first row that `is_header` accepts.
     ///
     /// # Errors
-    /// There is no such row, or no rows or too many below it.
+    /// Fails if there is no header, no data or more than [`MAX_ROWS`] rows.
     pub(super) fn parse(text: &str, is_header: impl Fn(&[String]) -> bool) -> anyhow::Result<Self> {
         let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        // Replaced by blanks and not removed, so that errors name the right line.
+        // Blank out comments instead of removing them, so that errors report the right line number.
         let lines = text.lines().map(|it| if is_remark(it) || it.is_empty() { " " } else { it });
         let table = lines.collect::<Vec<_>>().join("\n");
         let layout = Layout::find(&table, is_header).context(
-            "the columns are of no chart: give a CSV of --csv with a sweep, one of --timeline, or \
-             one with the columns series,server,keys",
+            "the columns match no chart type: use the output of --csv with a sweep, the output of \
+             --timeline, or a CSV with the columns series,server,keys",
         )?;
         let rows: Vec<StringRecord> = layout.rows(&table).take(MAX_ROWS + 1).collect();
-        ensure!(rows.len() <= MAX_ROWS, "more than {MAX_ROWS} rows; take a part of the file");
-        ensure!(!rows.is_empty(), "no rows in it");
+        ensure!(rows.len() <= MAX_ROWS, "the file has more than {MAX_ROWS} rows; split it");
+        ensure!(!rows.is_empty(), "the file has no data rows");
         let decimal = number::decimal_mark(rows.iter().flatten());
         let remarks =
             text.lines().filter(|it| is_remark(it)).map(|line| remark(line, layout.delimiter));
@@ -64,10 +64,10 @@ impl Sheet {
         })
     }
 
-    /// The rows, by the names of their columns.
+    /// Deserializes the rows, matching fields to columns by name.
     ///
     /// # Errors
-    /// A column is missing, or a cell does not have its type.
+    /// Fails if a column is missing or a cell has the wrong type.
     pub(super) fn read<R: DeserializeOwned>(&self) -> anyhow::Result<Vec<R>> {
         let read = |row: &StringRecord| {
             let line = row.position().map_or(0, csv::Position::line);
@@ -82,7 +82,7 @@ impl Sheet {
         self.rows.iter().map(read).collect()
     }
 
-    /// The value of a cell of text, if it is a number.
+    /// Parses `text` as a number, using the file's decimal mark.
     pub(super) fn number(&self, text: &str) -> Option<f64> {
         Cell { column: "", text, decimal: self.decimal }.number().ok()
     }
@@ -97,7 +97,7 @@ fn has_comma_number(cell: &str) -> bool {
     cell.contains(',') && number::parse(cell, ',').is_some()
 }
 
-/// The text of a remark, without the quotes and empty cells that a spreadsheet adds.
+/// Returns the text of a comment line, without the quotes and empty cells that a spreadsheet adds.
 fn remark(line: &str, delimiter: u8) -> String {
     let unquoted = records(line, delimiter).next().filter(|_| line.starts_with('"'));
     let text = unquoted.as_ref().map_or(line, StringRecord::as_slice);
@@ -123,8 +123,8 @@ impl Cell<'_> {
             (Some(value), Some(_), Some('.')) | (Some(_), Some(value), Some(_)) => Ok(value),
             (Some(one), Some(other), None) if one.to_bits() == other.to_bits() => Ok(one),
             (Some(one), Some(other), None) => Err(self.error(&format!(
-                "may be {one} or {other}: save the file without thousands separators, or with \
-                 another number of decimals"
+                "could mean {one} or {other}: save the file without thousands separators, or with \
+                 a different number of decimal places"
             ))),
         }
     }
@@ -161,7 +161,7 @@ impl<'de> Deserializer<'de> for Cell<'_> {
     }
 
     fn deserialize_u64<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        // Tried first, because a float cannot hold every integer.
+        // Try an integer first, because a float cannot represent every integer exactly.
         if let Ok(exact) = self.text.parse() {
             return visitor.visit_u64(exact);
         }
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_spreadsheet_saved_has_the_same_values() {
+    fn spreadsheet_dialects_yield_the_same_values() {
         let run = Run { mix: "a,b".into(), preload: true, keys: 10_000, p50_us: 1_234.5 };
         for text in [
             "# one, two\nmix,preload,keys,p50_us\n\"a,b\",true,10000,1234.5\n",
@@ -224,9 +224,9 @@ mod tests {
     }
 
     #[test]
-    fn what_is_unclear_is_refused_with_its_line() {
+    fn invalid_cells_are_rejected_with_their_line_number() {
         for (row, says) in [
-            ("a;true;1;1.234", "line 4: \"1.234\" in the column p50_us may be 1.234 or 1234"),
+            ("a;true;1;1.234", "line 4: \"1.234\" in the column p50_us could mean 1.234 or 1234"),
             ("a;true;1,5;1", "line 4: \"1,5\" in the column keys is not a whole number"),
             ("#REF!;#REF!;1;1", "\"#REF!\" in the column preload"),
             ("a;maybe;1;1", "neither true nor false"),
@@ -240,14 +240,14 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_table_is_refused() {
+    fn malformed_tables_are_rejected() {
         for bad in ["", "mix\n", "a,b\n1\n", "mix\n1\n"] {
             assert!(parse(bad).and_then(|sheet| sheet.read::<Row>()).is_err(), "{bad:?}");
         }
     }
 
     #[test]
-    fn a_file_grows_by_rows_under_one_header() {
+    fn appended_rows_share_one_header() {
         let mut file = Vec::new();
         let row = Row { mix: "get=70,set=30".to_owned(), rate: Some(5), ..Row::default() };
         let rows = [row, Row { p99_us: 12.125, preload: true, ..Row::default() }];
@@ -261,7 +261,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_row_reads_back_as_it_is_written(
+        fn rows_round_trip(
             target in "[ -~]{0,30}[!-~]", seconds in prop::option::of(0.0..1e6),
             throughput in 0.0..1e9, operations: u64,
         ) {

@@ -1,4 +1,4 @@
-//! Pure. Latency and throughput over what a sweep varies, in one chart with two axes.
+//! Pure. A dual-axis chart of latency and throughput against the swept parameter.
 
 use std::collections::BTreeMap;
 
@@ -8,26 +8,26 @@ use super::scene::{BLACK, Colour, SERIES, Scene};
 use crate::caption;
 use crate::row::Row;
 
-/// Room between the first and last points and the panel's sides, of its width.
+/// The margin between the outermost points and the panel's sides, as a fraction of its width.
 const INSET: f64 = 0.05;
-/// So far beside each other the series of one point are, in pixels: whiskers stay apart.
+/// The horizontal offset between series in pixels, which keeps their whiskers from overlapping.
 const APART: f64 = 5.0;
 
-/// One measured quantity over the points: the lowest, the median, the highest.
+/// One metric, with its minimum, median and maximum at each point.
 struct Series {
     name: &'static str,
     colour: Colour,
     points: Vec<[f64; 3]>,
 }
 
-/// The points of a sweep in their order: numbers by size, others as they come.
+/// The points of a sweep: sorted if they are numeric, otherwise in order of appearance.
 struct Points<'a> {
     names: Vec<&'a str>,
     numbers: Option<Vec<f64>>,
     rows: Vec<Vec<&'a Row>>,
 }
 
-/// Draws the rows of one sweep; `variable` is its name.
+/// Draws the rows of a sweep over `variable`.
 pub(crate) fn draw(rows: &[Row], variable: &str, title: Option<&str>) -> Scene {
     let points = points(rows);
     let series = [
@@ -68,7 +68,7 @@ fn draw_series(
     };
     let right = Scale::from_zero(highest(&series[2].points.concat()));
     panel.value_axis(scene, Side::Left, &left, ("latency", BLACK), axis::time);
-    let name = ("throughput in operations a second", SERIES[2]);
+    let name = ("throughput in operations per second", SERIES[2]);
     panel.value_axis(scene, Side::Right, &right, name, axis::short);
     let places = below(scene, panel, points);
     panel.name_below(scene, name_of(variable));
@@ -79,7 +79,7 @@ fn draw_series(
     }
 }
 
-/// The axis of what is varied; where its points are.
+/// Draws the horizontal axis and returns the x coordinate of each point.
 fn below(scene: &mut Scene, panel: &Panel, points: &Points<'_>) -> Vec<f64> {
     let Some(numbers) = &points.numbers else {
         let names: Vec<String> = points.names.iter().map(|name| (*name).to_owned()).collect();
@@ -142,7 +142,7 @@ fn points(rows: &[Row]) -> Points<'_> {
     Points { names, numbers, rows }
 }
 
-/// The lowest, the median and the highest.
+/// Returns the minimum, median and maximum.
 fn spread(rows: &[&Row], value: fn(&Row) -> f64) -> [f64; 3] {
     let mut values: Vec<f64> = rows.iter().map(|row| value(row)).collect();
     values.sort_by(f64::total_cmp);
@@ -157,7 +157,7 @@ fn name_of(variable: &str) -> &str {
         "mix" => "mix of operations",
         "pipeline" => "requests in a pipeline",
         "value-size" => "value size in bytes",
-        "rate" => "offered requests a second",
+        "rate" => "offered requests per second",
         other => other,
     }
 }

@@ -1,4 +1,4 @@
-//! Charts that are legible, of tables that are sound.
+//! Tests that charts are reproducible and legible, and that invalid input is rejected.
 
 use std::fs;
 use std::path::Path;
@@ -8,7 +8,7 @@ use super::{Format, draw, font, scene};
 use crate::row::Row;
 use crate::table;
 
-/// The tables of docs/figures with their charts, by name.
+/// Returns the path, CSV and SVG of each figure in docs/figures.
 fn figures() -> Vec<(String, String, String)> {
     let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs/figures");
     let paths =
@@ -22,17 +22,17 @@ fn figures() -> Vec<(String, String, String)> {
 }
 
 #[test]
-fn committed_charts_are_those_of_their_tables() {
+fn committed_charts_match_their_csv_files() {
     for (name, csv, svg) in figures() {
         let text = svg.split_once("<text").and_then(|(_, text)| text.split_once(">\n"));
         let title = text.and_then(|(_, text)| text.lines().next()).expect("a title");
         let drawn = draw(&csv, None, Some(title), Format::Svg).expect(&name);
-        assert!(drawn == svg.as_bytes(), "draw it anew with `ringkv bench plot`: {name}");
+        assert!(drawn == svg.as_bytes(), "regenerate it with `ringkv bench plot`: {name}");
     }
 }
 
 #[test]
-fn a_table_that_a_spreadsheet_saved_gives_the_same_chart() {
+fn csv_resaved_by_a_spreadsheet_gives_the_same_chart() {
     for (name, csv, _) in figures().into_iter().filter(|(_, csv, _)| !csv.contains('"')) {
         let cell = |cell: &str| match cell.parse::<f64>() {
             Ok(_) => cell.replace('.', ","),
@@ -48,7 +48,7 @@ fn a_table_that_a_spreadsheet_saved_gives_the_same_chart() {
     }
 }
 
-/// Left, top, right, bottom of each text.
+/// Returns the bounding box of each text as left, top, right and bottom.
 fn text_boxes(scene: &Scene) -> Vec<(&str, [f64; 4])> {
     let texts = scene.shapes.iter().filter_map(|shape| match shape {
         Shape::Text(text) => Some(text),
@@ -72,7 +72,7 @@ fn text_boxes(scene: &Scene) -> Vec<(&str, [f64; 4])> {
 }
 
 #[test]
-fn no_text_lies_on_another_or_beyond_the_edge() {
+fn labels_do_not_overlap_or_overflow() {
     let mut tables: Vec<(String, String)> =
         figures().into_iter().map(|(name, csv, _)| (name, csv)).collect();
     for count in [1, 64] {
@@ -99,7 +99,7 @@ fn no_text_lies_on_another_or_beyond_the_edge() {
 }
 
 #[test]
-fn what_cannot_be_drawn_is_refused() {
+fn invalid_input_is_rejected() {
     let sweeps = |names: &[&str]| {
         let rows = names.iter().map(|name| Row { sweep: (*name).into(), ..Row::default() });
         table::write(&rows.collect::<Vec<_>>()).expect("csv")
@@ -109,9 +109,9 @@ fn what_cannot_be_drawn_is_refused() {
         ("a,b\n1,2\n", "no chart"),
         (&sweeps(&[""]), "no sweep"),
         (&sweeps(&["clients", "mix"]), "several sweeps (clients, mix)"),
-        ("series,server,keys\na,b,1\nTotal,,1\n", "no server"),
+        ("series,server,keys\na,b,1\nTotal,,1\n", "empty server column"),
         ("series,server,keys\na,b,-1\n", "negative"),
-        ("series,server,keys\na,b,NaN\n", "none at all"),
+        ("series,server,keys\na,b,NaN\n", "invalid number"),
         (&format!("series,server,keys\n{many}"), "7 series"),
     ] {
         let error = draw(csv, None, None, Format::Svg).expect_err(says).to_string();

@@ -1,4 +1,4 @@
-//! Pure. Latency and throughput over the time of a run, with the times of handoffs shaded.
+//! Pure. A chart of latency and throughput over time, shaded while handoffs are in progress.
 
 use super::axis::{self, Scale};
 use super::frame::{self, Entry, Mark, Panel, Side};
@@ -8,10 +8,10 @@ use crate::timeline::IntervalRow;
 const SHADE: Colour = SERIES[4];
 const SHADE_OPACITY: f64 = 0.25;
 const ERROR: Colour = (0xc0, 0x00, 0x00);
-/// Between the two panels.
+/// The vertical gap between the two panels, in pixels.
 const BETWEEN: f64 = 26.0;
 
-/// One figure of an interval.
+/// Extracts one metric from an interval.
 type Figure = fn(&IntervalRow) -> f64;
 
 /// Draws the intervals of one run.
@@ -25,11 +25,11 @@ pub(crate) fn draw(rows: &[IntervalRow], caption: &str, title: Option<&str>) -> 
     ];
     if rows.iter().any(|row| row.handoffs > 0) {
         let mark = Mark::Area(SHADE_OPACITY);
-        legend.push(Entry { text: "handoffs under way".to_owned(), colour: SHADE, mark });
+        legend.push(Entry { text: "handoffs in progress".to_owned(), colour: SHADE, mark });
     }
     let errors: u64 = rows.iter().map(|row| row.errors).sum();
     if errors > 0 {
-        legend.push(line(&format!("errors ({errors} in all)"), ERROR));
+        legend.push(line(&format!("errors ({errors} in total)"), ERROR));
     }
     let title = title.unwrap_or("Latency and throughput over time");
     let (mut scene, whole) = frame::begin(title, caption, &legend);
@@ -66,14 +66,14 @@ fn draw_latencies(
     let all: Vec<f64> = rows.iter().flat_map(|row| [row.p50_us, row.p99_us, row.max_us]).collect();
     let scale = Scale::logarithmic(&all);
     panel.value_axis(scene, Side::Left, &scale, ("latency", BLACK), axis::time);
-    // Where it is the same, the wide one shows below the next.
+    // The maximum is drawn first and wider, so it stays visible where it coincides with p99.
     let series: [(Colour, f64, Figure); 3] = [
         (SERIES[3], 4.0, |row| row.max_us),
         (SERIES[1], 1.5, |row| row.p99_us),
         (SERIES[0], 1.5, |row| row.p50_us),
     ];
     for (colour, stroke, value) in series {
-        // An interval without answers has no latency: the line has a gap.
+        // An interval without replies has no latency, so leave a gap in the line.
         for part in rows.split(|row| row.max_us == 0.0).filter(|part| !part.is_empty()) {
             let point = |row: &IntervalRow| {
                 let x = panel.x(time.place(row.seconds + width / 2.0));
@@ -97,7 +97,7 @@ fn draw_throughput(
 ) {
     let highest = rows.iter().map(|row| row.throughput).fold(0.0, f64::max);
     let scale = Scale::from_zero(highest);
-    panel.value_axis(scene, Side::Left, &scale, ("operations a second", SERIES[2]), axis::short);
+    panel.value_axis(scene, Side::Left, &scale, ("operations per second", SERIES[2]), axis::short);
     let points: Vec<(f64, f64)> = rows
         .iter()
         .map(|row| {
@@ -108,7 +108,7 @@ fn draw_throughput(
     scene.line(&points, SERIES[2], 1.5);
 }
 
-/// Areas where handoffs were under way.
+/// Shades the intervals in which handoffs were in progress.
 fn shade(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, time: &Scale) {
     for span in rows.split(|row| row.handoffs == 0) {
         let (Some(first), Some(last)) = (span.first(), span.last()) else { continue };
@@ -118,7 +118,7 @@ fn shade(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, tim
     }
 }
 
-/// A stroke at the bottom of the panel for each interval with errors.
+/// Draws a tick at the bottom of the panel for each interval with errors.
 fn mark_errors(scene: &mut Scene, panel: &Panel, rows: &[IntervalRow], width: f64, time: &Scale) {
     for row in rows.iter().filter(|row| row.errors > 0) {
         let x = panel.x(time.place(row.seconds + width / 2.0));

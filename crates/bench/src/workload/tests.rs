@@ -11,13 +11,13 @@ use crate::values::Pool;
 const NOW: Duration = Duration::from_micros(70);
 const START: Duration = Duration::from_micros(20);
 
-/// One client with one key of its own.
+/// A verifying workload with one client and one key.
 fn workload(mix: &str) -> Workload {
     let plan = plan(&format!("--clients 1 --keys 1 --value-size 100 --verify --mix {mix}"));
     Workload::new(&plan, 0, Arc::new(Pool::new(1, 100)), 7)
 }
 
-/// Sends a request and answers it; gives the request.
+/// Generates a request, feeds in `reply` and returns the encoded request.
 fn exchange(workload: &mut Workload, tally: &mut Tally, reply: &[u8]) -> BytesMut {
     let mut out = BytesMut::new();
     workload.push(&mut out, START);
@@ -29,19 +29,19 @@ fn violations(tally: &Tally) -> Vec<Violation> {
     tally.violations.kinds.keys().copied().collect()
 }
 
-/// The value in a `SET`, as a reply.
+/// Extracts the value from a `SET` request as a bulk string reply.
 fn as_reply(request: &[u8]) -> Vec<u8> {
     let start = request.windows(5).rposition(|part| part == b"$100\r").expect("a value");
     request[start..].to_vec()
 }
 
 #[test]
-fn latencies_are_from_the_start_given_to_the_answer() {
+fn latency_runs_from_the_start_time_to_the_reply() {
     let (mut workload, mut tally) = (workload("write-only"), Tally::new(None));
     exchange(&mut workload, &mut tally, b"+OK\r\n");
     let micros = tally.all_latencies().max() / 1_000;
     assert_eq!((micros, workload.in_flight(), tally.bytes_received), (50, 0, 5));
-    assert!(workload.answer(b"+OK\r\n", NOW, &mut tally).is_err(), "unasked");
+    assert!(workload.answer(b"+OK\r\n", NOW, &mut tally).is_err(), "no request is in flight");
     workload.push(&mut BytesMut::new(), START);
     workload.mark_sent(NOW);
     workload.answer(b"+OK\r\n", NOW, &mut tally).expect("a request");
@@ -74,7 +74,7 @@ fn values_are_checked_and_wrong_ones_counted() {
 }
 
 #[test]
-fn errors_and_lost_connections_leave_writes_open() {
+fn errors_and_lost_connections_leave_the_outcome_unknown() {
     let (mut workload, mut tally) = (workload("write-only"), Tally::new(None));
     exchange(&mut workload, &mut tally, b"+OK\r\n");
     let failed = as_reply(&exchange(&mut workload, &mut tally, b"-READONLY no\r\n"));
@@ -89,7 +89,7 @@ fn errors_and_lost_connections_leave_writes_open() {
 }
 
 #[test]
-fn counters_and_deletions_are_judged_too() {
+fn counters_and_deletions_are_verified() {
     let (mut counting, mut tally) = (workload("incr=1"), Tally::new(None));
     for reply in [&b":5\r\n"[..], b":6\r\n", b":6\r\n"] {
         exchange(&mut counting, &mut tally, reply);
