@@ -1,16 +1,16 @@
-# Servers by load: the autoscaler scales the KvCluster, and the operator moves the data. It must not
-# scale the StatefulSet. The metrics server has to run in the Kubernetes cluster.
+# Scales the number of shards with load. The autoscaler must target the KvCluster, not the
+# StatefulSet, so that the operator can move the data. Requires the Kubernetes Metrics Server.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
   name: elastic
 spec:
-  # No `replicas`: who applies a number again and again fights the autoscaler. It starts with three.
+  # `replicas` is omitted because reapplying it would override the autoscaler. It defaults to 3.
   storage:
     size: 1Gi
   node:
     resources:
-      # What a utilization of 70 % is measured against.
+      # The 70% utilization target is relative to these requests.
       requests:
         cpu: 100m
         memory: 128Mi
@@ -33,7 +33,7 @@ spec:
         target:
           type: Utilization
           averageUtilization: 70
-  # Every change moves data, so it goes up in small steps and down late.
+  # Every change moves data, so scale up in small steps and wait before scaling down.
   behavior:
     scaleUp:
       stabilizationWindowSeconds: 60

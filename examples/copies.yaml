@@ -1,4 +1,4 @@
-# Three copies of every record: the cluster outlives the loss of a machine or a volume.
+# Three replicas of every shard, so the cluster survives the loss of a node or a volume.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,4 +1,4 @@
-# Three servers with small volumes, to try it out:
+# A trial cluster with three shards and small volumes:
 #
 #   kubectl apply -f examples/demo.yaml
 #   kubectl wait kvcluster/demo --for=condition=Ready --timeout=2m
@@ -11,6 +11,6 @@ spec:
   replicas: 3
   storage:
     size: 1Gi
-  # With the cluster everything goes. Without this, volumes are kept when a cluster is deleted.
+  # Delete the PVCs along with the cluster. By default they are kept.
   pvcRetentionPolicy:
     whenDeleted: Delete

@@ -1,5 +1,6 @@
-# A cache, or what can be computed again: writes are answered before their fsync, which comes within
-# a second. A crash of a process loses nothing, a power cut the last second of writes.
+# For caches and other data that can be recomputed. Writes are acknowledged before their fsync,
+# which follows within a second. A process crash loses nothing, but a power failure can lose the
+# last second of writes.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:

@@ -1,5 +1,5 @@
-# For OpenShift, whose restricted policy assigns user and group IDs and refuses pods that name their
-# own. An empty security context drops the fixed IDs, and keeps runAsNonRoot and the seccomp profile.
+# OpenShift's restricted policy assigns user and group IDs and rejects pods that set their own. An
+# empty security context removes the fixed IDs but keeps runAsNonRoot and the seccomp profile.
 #
 # Install the operator with --set-json 'securityContext={}'.
 apiVersion: ringkv.dev/v1alpha1

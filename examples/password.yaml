@@ -1,8 +1,8 @@
-# Clients must give a password, which the operator generates into the Secret vault-auth:
+# Requires a password, which the operator generates and stores in the Secret vault-auth:
 #
 #   kubectl get secret vault-auth -o jsonpath='{.data.password}' | base64 --decode
 #
-# Redis clients send it with AUTH, HTTP clients as a bearer token.
+# Redis clients send it with AUTH, and HTTP clients send it as a bearer token.
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
 metadata:
@@ -13,7 +13,7 @@ spec:
     size: 1Gi
   auth: {}
 ---
-# A password of your own is in a Secret of the same namespace, under the key `password`.
+# To use your own password, store it under the key `password` in a Secret in the same namespace.
 apiVersion: v1
 kind: Secret
 metadata:

@@ -1,15 +1,15 @@
-# A starting point for production. What to adapt: the number and size of servers, the storage class,
-# and how clients come in.
+# A starting point for production. Adjust the number and size of the storage pods, the storage
+# class, and how the Service is exposed.
 #
-# Each record has three copies, so local disks will do. A volume holds the shares of three servers.
+# Each shard has three replicas, so local disks are sufficient. Size each volume for three shards.
 #
-# Disruption budgets come by themselves: a drain takes one server at a time.
+# The operator creates PodDisruptionBudgets, so a drain evicts one storage pod at a time.
 apiVersion: scheduling.k8s.io/v1
 kind: PriorityClass
 metadata:
   name: ringkv
 value: 100000
-description: Servers with data go before what can run anywhere.
+description: Schedules ringkv pods ahead of stateless workloads.
 ---
 apiVersion: ringkv.dev/v1alpha1
 kind: KvCluster
@@ -21,16 +21,16 @@ spec:
   durability: Always
   storage:
     size: 100Gi
-    # The default class if left out. It cannot change later; the size can grow.
+    # If omitted, the default class is used. The class is immutable, but the size can be increased.
     # class: fast
   pvcRetentionPolicy:
-    # The volume of a server that left the ring is empty: its data has moved.
+    # A shard's data has moved to the other shards by the time it leaves the ring.
     whenScaled: Delete
-    # A cluster that was deleted by mistake comes back with its data.
+    # If the cluster is deleted by mistake, recreating it brings back its data.
     whenDeleted: Retain
   auth: {}
   rebalance:
-    # Leaves disks and network to the clients while the number of servers changes.
+    # Leaves disk and network bandwidth for clients during a rebalance.
     maxBytesPerSecond: 52428800
   node:
     priorityClassName: ringkv
@@ -38,15 +38,15 @@ spec:
       requests:
         cpu: "1"
         memory: 2Gi
-      # No limit of the processor, which would only add latency.
+      # There is no CPU limit, because throttling would only add latency.
       limits:
         memory: 2Gi
     topologySpreadConstraints:
       - topologyKey: topology.kubernetes.io/zone
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
-      # No two servers on one machine, as long as there are machines enough: with DoNotSchedule a
-      # server waits for a machine instead.
+      # Prefer one storage pod per node. With DoNotSchedule, a pod would stay pending until a
+      # suitable node is available.
       - topologyKey: kubernetes.io/hostname
         maxSkew: 1
         whenUnsatisfiable: ScheduleAnyway
@@ -62,5 +62,6 @@ spec:
     service:
       type: LoadBalancer
       annotations:
-        # For AWS; other clouds have their own. There is no TLS yet: keep it within your network.
+        # This annotation is for AWS; other clouds have their own. ringkv does not support TLS yet,
+        # so keep the load balancer internal.
         service.beta.kubernetes.io/aws-load-balancer-scheme: internal

@@ -1,5 +1,5 @@
-# Keeps a cluster out of Istio and Linkerd in a namespace that is part of the mesh. Replicas connect
-# to each other by pod address, on ports that no Service lists, which strict mutual TLS refuses.
+# Excludes a cluster from Istio and Linkerd in a meshed namespace. Replicas connect to each other by
+# pod IP on ports that no Service lists, and strict mutual TLS rejects such connections.
 #
 # Clients in the mesh still reach the routers, without the mesh's encryption.
 apiVersion: ringkv.dev/v1alpha1

@@ -17,7 +17,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - name: Rust, as rust-toolchain.toml says
+      - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: actions/cache@v4
         with:
@@ -29,8 +29,8 @@ jobs:
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # As root, the tests install what they need.
-      # The tests on Kubernetes run on kind: see e2e.yml.
+      # Runs as root so that the tests can install their dependencies. The Kubernetes tests run on
+      # kind in e2e.yml.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --ci
-      - name: Let the cache read what root has built
+      - name: Make root's build output readable for the cache
         run: sudo chown -R "$USER" target ~/.cargo

@@ -1,4 +1,4 @@
-# The tests on Kubernetes, on kind and over the versions that are supported.
+# Runs the Kubernetes tests on kind, against every supported Kubernetes version.
 name: e2e
 on:
   push:
@@ -36,13 +36,13 @@ jobs:
           load: true
           cache-from: type=gha
           cache-to: type=gha,mode=max
-      - name: The releases from which tests upgrade
+      - name: Build the older releases for the upgrade tests
         run: |
           git archive dfd6aa0 | docker build --load --tag "$FIRST_IMAGE" --file Containerfile -
           git archive 6987668 | docker build --load --tag "$PREVIOUS_IMAGE" --file Containerfile -
-      - name: The present one under another name, to which a test rolls
+      - name: Add a second tag for the rolling update test
         run: docker tag "$IMAGE" "$IMAGE-next"
-      - name: Rust, as rust-toolchain.toml says
+      - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: actions/cache@v4
         with:
@@ -51,7 +51,7 @@ jobs:
             ~/.cargo/git
             target
           key: e2e-load-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
-      - name: The load that tests put on a cluster
+      - name: Build the load generator image
         env:
           RUSTFLAGS: -C target-feature=+crt-static
           TARGET: x86_64-unknown-linux-gnu
@@ -77,8 +77,8 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        # From the newest to the oldest that is supported. Each release of kind has images of
-        # its own, which its notes list.
+        # The supported versions, newest first. Each kind release has its own node images, which its
+        # release notes list.
         include:
           - kind: v0.33.0
             node: v1.37.0@sha256:a1ed56cfb0e7b93589bdf97c8cd566405a265939e3620fc4f5de89adff580ae5
@@ -94,7 +94,7 @@ jobs:
       - uses: actions/checkout@v4
         with:
           fetch-depth: 0
-      - name: Rust, as rust-toolchain.toml says
+      - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: actions/cache@v4
         with:
@@ -103,12 +103,12 @@ jobs:
             ~/.cargo/git
             target
           key: e2e-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
-      - name: redis-cli and redis-benchmark
+      - name: Install redis-cli and redis-benchmark
         run: sudo apt-get update && sudo apt-get install --yes redis-tools
       - uses: azure/setup-helm@v4
         with:
           version: ${{ env.HELM_VERSION }}
-      - name: Three worker machines
+      - name: Configure three worker nodes
         run: |
           cat > "$RUNNER_TEMP/kind.yaml" <<'END'
           kind: Cluster
@@ -146,7 +146,7 @@ jobs:
           RINGKV_PREVIOUS_CHART: ${{ runner.temp }}/previous/charts/ringkv
           RINGKV_KIND_CLUSTER: e2e
           RINGKV_REQUIRE_KUBERNETES: "1"
-      - name: What is there, if something failed
+      - name: Collect diagnostics
         if: failure()
         run: |
           kubectl get pods --all-namespaces --output wide

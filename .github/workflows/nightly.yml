@@ -1,4 +1,4 @@
-# The long tests, which `ci` leaves out. The scenarios on Kubernetes run on kind: see e2e.yml.
+# Runs the long tests that the `ci` workflow omits. The Kubernetes tests run on kind in e2e.yml.
 name: nightly
 on:
   schedule:
@@ -14,12 +14,13 @@ jobs:
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
-      - name: Rust, as rust-toolchain.toml says
+      - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
-      # As root, the tests install what they need and can mount the disks whose power they cut.
+      # Runs as root so that the tests can install their dependencies and mount disks to simulate
+      # power failures.
       - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" cargo xtask test --ci --full
         env:
           CARGO_INCREMENTAL: "0"

@@ -1,4 +1,5 @@
-# A tag such as v0.2.0 publishes the files of `cargo xtask release` and the image, for amd64 and arm64.
+# On a tag such as v0.2.0, publishes the output of `cargo xtask release` and the container image for
+# amd64 and arm64.
 name: release
 on:
   push:
@@ -8,7 +9,7 @@ permissions:
   contents: read
 
 env:
-  # The charts name this image; a fork publishes its own, and sets image.repository.
+  # The charts default to this image. A fork publishes its own and must set image.repository.
   IMAGE: ghcr.io/${{ github.repository }}
   HELM_VERSION: v4.3.1
 
@@ -20,7 +21,7 @@ jobs:
       version: ${{ steps.version.outputs.version }}
     steps:
       - uses: actions/checkout@v4
-      - name: The tag, the workspace and both charts agree
+      - name: Check that the tag matches the workspace and chart versions
         id: version
         run: |
           version="${GITHUB_REF_NAME#v}"
@@ -38,7 +39,7 @@ jobs:
         include:
           - platform: linux/amd64
             runner: ubuntu-24.04
-          # A real machine of each kind: emulation takes an hour for what takes minutes here.
+          # Use native runners: a build that takes minutes here takes an hour under emulation.
           - platform: linux/arm64
             runner: ubuntu-24.04-arm
     runs-on: ${{ matrix.runner }}
@@ -48,7 +49,7 @@ jobs:
       packages: write
     steps:
       - uses: actions/checkout@v4
-      - name: Rust, as rust-toolchain.toml says
+      - name: Install the Rust toolchain
         run: rustup show active-toolchain || rustup toolchain install
       - uses: azure/setup-helm@v4
         with:
@@ -60,7 +61,7 @@ jobs:
           name: files-${{ strategy.job-index }}
           path: target/release-files
           retention-days: 1
-      - name: The same binary goes into the registry's image
+      - name: Extract the release binary for the image
         run: |
           mkdir "$RUNNER_TEMP/binary"
           tar --extract --file target/release-files/*.tar.gz --strip-components 1 \
@@ -83,11 +84,11 @@ jobs:
             org.opencontainers.image.revision=${{ github.sha }}
             org.opencontainers.image.source=${{ github.server_url }}/${{ github.repository }}
           outputs: type=image,name=${{ env.IMAGE }},push-by-digest=true,name-canonical=true,push=true
-      - name: The binary runs, and is the release
+      - name: Check that the image runs and reports the release version
         run: |
           printed="$(docker run --rm --read-only "$IMAGE@${{ steps.build.outputs.digest }}" --version)"
           test "$printed" = "ringkv ${{ needs.version.outputs.version }}"
-      - name: The digest, for the next job
+      - name: Save the digest for the publish job
         run: |
           mkdir -p "$RUNNER_TEMP/digests"
           digest="${{ steps.build.outputs.digest }}"
@@ -119,7 +120,7 @@ jobs:
           pattern: digest-*
           path: ${{ runner.temp }}/digests
           merge-multiple: true
-      - name: One image for both kinds of machine
+      - name: Create the multi-architecture image
         working-directory: ${{ runner.temp }}/digests
         run: |
           docker buildx imagetools create --tag "$IMAGE:$VERSION" \
@@ -132,20 +133,20 @@ jobs:
         with:
           pattern: files-*
           path: built
-      - name: The files of both architectures, with one list of checksums
+      - name: Collect the files of both architectures and write checksums
         run: |
           mkdir files
           for directory in built/*/; do cp "$directory"* files; done
           cd files
           sha256sum *.tar.gz *.tar *.tgz *.yaml > SHA256SUMS
-      - name: Charts
+      - name: Push the charts
         run: |
           echo "${{ secrets.GITHUB_TOKEN }}" |
             helm registry login ghcr.io --username "${{ github.actor }}" --password-stdin
           for package in files/*.tgz; do
             helm push "$package" "oci://$IMAGE/charts"
           done
-      - name: The release files
+      - name: Create the GitHub release
         env:
           GH_TOKEN: ${{ github.token }}
           GH_REPO: ${{ github.repository }}

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: kvcluster
-description: One ringkv cluster, a KvCluster that the operator of the chart ringkv looks after
+description: A ringkv cluster, as a KvCluster resource managed by the ringkv operator
 type: application
 version: 0.2.0
 appVersion: 0.2.0

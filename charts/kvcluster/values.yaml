@@ -1,28 +1,29 @@
-# Every value is described in values.schema.json, which refuses unknown ones. What is null, empty or
-# absent here is left out of the KvCluster, and has its default there.
+# values.schema.json describes every value and rejects unknown ones. Null, empty and missing values
+# are omitted from the KvCluster, so the CRD's defaults apply.
 
-# The name of the KvCluster, and of the Service that clients use; the release's if empty.
+# Name of the KvCluster and of its client Service. Defaults to the release name.
 fullnameOverride: ""
 labels: {}
 annotations: {}
 
-# How many servers. With null the cluster starts with three, and the number belongs to `kubectl
-# scale` or an autoscaler: no `helm upgrade` changes it. Set a number only if Helm alone is to
-# decide.
+# Number of storage pods, each of which leads one shard. If null, the cluster starts with 3 and
+# `helm upgrade` leaves the number to `kubectl scale` or an autoscaler. Set it only if you scale
+# exclusively through Helm.
 replicas: null
 
-# On how many pods the data of each server is: 1, or 3 to outlive the loss of a machine or volume.
-# With null, a new cluster gets 1 and an existing one keeps its number.
+# Replication factor: 1, or 3 to survive the loss of a node or volume. If null, a new cluster gets 1
+# and an existing cluster keeps its current factor.
 copies: null
-# With three copies: for so long a pod may be away before its copies are made anew. 600 with null.
+# How long a storage pod may be unreachable before its replicas are rebuilt on other pods. Applies
+# only with 3 replicas per shard. Defaults to 600.
 replaceAfterSeconds: null
 
-# A HorizontalPodAutoscaler on the KvCluster. The chart then never sets the number of servers.
+# Creates a HorizontalPodAutoscaler for the KvCluster. If enabled, `replicas` is ignored.
 autoscaling:
   enabled: false
   minReplicas: 3
   maxReplicas: 9
-  # A utilization needs node.resources.requests, and the metrics server in the Kubernetes cluster.
+  # Utilization targets require node.resources.requests and the Kubernetes Metrics Server.
   metrics:
     - type: Resource
       resource:
@@ -30,7 +31,7 @@ autoscaling:
         target:
           type: Utilization
           averageUtilization: 70
-  # Every change moves data, so it goes up in small steps and down late.
+  # Every change moves data, so scale up in small steps and wait before scaling down.
   behavior:
     scaleUp:
       stabilizationWindowSeconds: 60
@@ -45,69 +46,69 @@ autoscaling:
           value: 1
           periodSeconds: 300
 
-# These two cannot change once the cluster exists.
+# The number of tokens per shard and their placement on the hash ring. Both are immutable.
 virtualNodes: null
 placement: null
 
-# Gives hash tags to a cluster that the first release made. It cannot be undone.
+# Enables hash tags on a cluster that was created before ringkv supported them. This cannot be
+# undone.
 hashTags: null
 
-# Always: a write is answered after its fsync. EverySec: an fsync each second.
+# Always acknowledges a write after its fsync. EverySec does not wait, and fsyncs once per second.
 durability: null
 
 storage:
-  # Can grow, not shrink.
+  # Size of each volume. It can be increased but not decreased.
   size: 10Gi
-  # The default class if empty. Cannot change once the cluster exists.
+  # Name of the StorageClass. If empty, the default class is used. Immutable.
   class: ""
 
-# Retain or Delete.
+# What happens to PVCs that are no longer needed: Retain or Delete.
 pvcRetentionPolicy:
-  # The volume of a server that left the ring, whose data has moved to the others.
+  # Applies to the PVC of a shard that has left the ring, after its data has moved.
   whenScaled: Delete
-  # All volumes, when the cluster is deleted: uninstalling the release is that, too.
+  # Applies to all PVCs when the cluster is deleted, which includes uninstalling the release.
   whenDeleted: Retain
-  # With three copies: a volume that has been unreachable for replaceAfterSeconds, or that is bound
-  # to a node with another replica of its shards. Delete if null.
+  # With 3 replicas per shard, applies to a volume that has been unreachable for replaceAfterSeconds
+  # or that pins two replicas of a shard to one node. Defaults to Delete.
   whenReplaced: null
 
-# The operator's own image if empty.
+# Image for storage pods and routers. Defaults to the operator's own image.
 image: ""
 imagePullPolicy: ""
 imagePullSecrets: []
 
-# The servers' pods.
+# Settings for the storage pods.
 node:
-  # Memory for values read from disk, a plain number of bytes: 32 MiB if null.
+  # Size of the cache for values read from disk, in bytes. Defaults to 32 MiB.
   cacheBytes: null
-  # Connections at a time, mostly from routers: 10000 if null.
+  # Maximum number of concurrent connections, mostly from routers. Defaults to 10000.
   maxClients: null
   resources: {}
   affinity: {}
-  # Over nodes and zones where possible if null.
+  # If null, pods are spread across nodes and zones when possible.
   topologySpreadConstraints: null
   tolerations: []
   nodeSelector: {}
   priorityClassName: ""
   labels: {}
   annotations: {}
-  # Of the pods. With null they run as user and group 65532. Any map, even {}, drops these IDs, as
-  # OpenShift requires, and is merged over runAsNonRoot and the default seccomp profile.
+  # Pod security context. If null, pods run as user and group 65532. Any map, even {}, removes these
+  # IDs, as OpenShift requires, and is merged over runAsNonRoot and the default seccomp profile.
   securityContext: null
-  # Merged over: no privilege escalation, no capabilities, and a read-only root file system.
+  # Merged over the defaults: no privilege escalation, no capabilities, read-only root file system.
   containerSecurityContext: {}
   env: []
   # The names data, internal and auth are reserved.
   volumes: []
   volumeMounts: []
 
-# The routers, which clients connect to.
+# Settings for the routers, which clients connect to.
 router:
   replicas: 2
-  # Redis clients of each router at a time: 10000 if null.
+  # Maximum number of concurrent Redis clients per router. Defaults to 10000.
   maxClients: null
-  # Memory of each router for waiting commands and unread answers, a plain number of bytes: 1 GiB if
-  # null.
+  # Memory limit per router for pending commands and unread replies, in bytes. Defaults to 1 GiB.
   maxClientsBytes: null
   service:
     type: ClusterIP
@@ -120,7 +121,7 @@ router:
   priorityClassName: ""
   labels: {}
   annotations: {}
-  # These two also apply to the pod of `helm test`.
+  # Both security contexts also apply to the `helm test` pod.
   securityContext: null
   containerSecurityContext: {}
   env: []
@@ -128,22 +129,22 @@ router:
   volumeMounts: []
 
 auth:
-  # Clients must give a password.
+  # Requires clients to authenticate with a password.
   enabled: false
-  # A Secret with the key `password`; one is generated, <name>-auth, if empty.
+  # Name of a Secret with the key `password`. If empty, the operator generates <name>-auth.
   existingSecret: ""
 
 rebalance:
   maxBytesPerSecond: null
   parallelHandoffs: null
 
-# While true the operator changes nothing; servers and routers go on as they are.
+# Suspends reconciliation. Storage pods and routers keep running unchanged.
 paused: false
 
-# The pod of `helm test`.
+# Settings for the `helm test` pod.
 tests:
-  # The cluster's image, or else the chart's appVersion of ghcr.io/ringkv/ringkv, if empty.
+  # Defaults to `image`, or else to ghcr.io/ringkv/ringkv at the chart's appVersion.
   image: ""
-  # Found by the Service's environment variables, which need no DNS, if empty. Needed where Services
-  # have IPv6 addresses only.
+  # The cluster's HTTP URL. By default it comes from the Service's environment variables, which
+  # works without DNS. Set it if Services have only IPv6 addresses.
   url: ""

@@ -1,9 +1,9 @@
 apiVersion: v2
 name: ringkv
-description: The operator of ringkv, a durable key-value store that grows and shrinks while it serves
+description: The operator for ringkv, a sharded, Raft-replicated key-value store for Redis clients
 type: application
 version: 0.2.0
 appVersion: 0.2.0
-# Older than what is supported: whoever has installed it there can go on.
+# Lower than the oldest supported version, so that existing installations can still be upgraded.
 kubeVersion: ">=1.30.0-0"
 keywords: [key-value, database, operator, redis]

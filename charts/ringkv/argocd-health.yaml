@@ -1,4 +1,4 @@
-# Teaches Argo CD the health of a KvCluster. This is a patch for its ConfigMap:
+# An Argo CD health check for KvClusters. Apply it as a patch to Argo CD's ConfigMap:
 #
 #   kubectl --namespace argocd patch configmap argocd-cm --patch-file charts/ringkv/argocd-health.yaml
 data:
@@ -21,10 +21,10 @@ data:
       return { status = "Degraded", message = conditions.Stalled.message }
     elseif holds("Ready") then
       return { status = "Healthy", message = ready.message }
-    -- A pod is away for a while during every rolling update.
+    -- Every rolling update takes pods down briefly, which should not count as degraded.
     elseif holds("Progressing") and conditions.Progressing.reason == "Rolling" then
       return { status = "Progressing", message = ready.message }
-    -- Replicas on one node do not keep a cluster from becoming ready, so they must not fail a sync.
+    -- Replicas that share a node do not block readiness, so they must not fail a sync.
     elseif holds("Degraded") and conditions.Degraded.reason ~= "SharedMachine" then
       return { status = "Degraded", message = conditions.Degraded.message }
     end

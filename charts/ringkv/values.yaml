@@ -1,50 +1,50 @@
-# Every value is described in values.schema.json, which refuses unknown ones.
+# values.schema.json describes every value and rejects unknown ones.
 
-# The one image of operator, servers and routers. Servers and routers run the same image unless a
-# KvCluster names another.
+# The operator's image. Storage pods and routers use it too, unless a KvCluster sets its own.
 image:
   repository: ghcr.io/ringkv/ringkv
-  # The chart's appVersion if empty.
+  # Defaults to the chart's appVersion.
   tag: ""
-  # Such as sha256:0123...; wins over the tag.
+  # A digest such as sha256:0123..., which takes precedence over the tag.
   digest: ""
-  # Of the operator's pod. As Kubernetes chooses if empty.
+  # Pull policy for the operator's pod. If empty, the Kubernetes default applies.
   pullPolicy: ""
 imagePullSecrets: []
 
-# Operators that stand by: one at a time leads, by a Lease.
+# Number of operator pods. One is elected leader through a Lease, and the others stand by.
 replicas: 1
 
-# Namespaces whose KvClusters are looked after; all of them if empty. With a list the operator gets
-# a Role in each of these namespaces, which have to exist, and no ClusterRole unless
-# rbac.readNodes is set.
+# Namespaces in which to manage KvClusters. If empty, all namespaces are watched. Listed namespaces
+# must already exist. The operator gets a Role in each, and no ClusterRole unless rbac.readNodes is
+# set.
 watchNamespaces: []
 
-# Filter of log messages, such as "info" or "info,operator=debug".
+# Log filter, such as "info" or "info,operator=debug".
 logLevel: info
 
 crds:
-  # The CRD stays when the release is uninstalled, and so do all clusters.
+  # Installs the CRD. Uninstalling the release keeps the CRD and all clusters.
   enabled: true
 
 admissionPolicy:
-  # Refuses changes of the replicas of a cluster's StatefulSet by anybody but the operator, which
-  # moves the data first. Cluster-wide objects: whoever installs needs the right to make them.
+  # Allows only the operator, which moves the data first, to scale a cluster's StatefulSet.
+  # Installing the policy requires permission to create cluster-scoped objects.
   enabled: true
 
 rbac:
   create: true
-  # Lets whoever has the ClusterRole admin, edit or view in a namespace do so with its KvClusters.
-  # Not with watchNamespaces.
+  # Extends the built-in admin, edit and view ClusterRoles to KvClusters. Ignored if watchNamespaces
+  # is set.
   aggregateRoles: true
-  # With watchNamespaces: also grants read access to Nodes, PersistentVolumes, VolumeAttachments and
-  # the pods of all namespaces, which healing after the loss of a node needs. Without
-  # watchNamespaces the operator always has it. A change restarts the operator.
+  # If watchNamespaces is set, also grants read access to Nodes, PersistentVolumes,
+  # VolumeAttachments and pods in all namespaces, which the operator needs to repair a cluster after
+  # losing a node. Without watchNamespaces, it always has this access. Changing this value restarts
+  # the operator.
   readNodes: false
 
 serviceAccount:
   create: true
-  # The release's name if empty.
+  # Defaults to the name of the operator's Deployment.
   name: ""
   annotations: {}
 
@@ -55,10 +55,11 @@ resources:
   limits:
     memory: 256Mi
 
-# Of the operator's pod. With null it runs as user and group 65532. Any map, even {}, drops these
-# IDs, as OpenShift requires, and is merged over runAsNonRoot and the default seccomp profile.
+# Pod security context. If null, the operator runs as user and group 65532. Any map, even {},
+# removes these IDs, as OpenShift requires, and is merged over runAsNonRoot and the default seccomp
+# profile.
 securityContext: null
-# Merged over: no privilege escalation, no capabilities, and a read-only root file system.
+# Merged over the defaults: no privilege escalation, no capabilities, read-only root file system.
 containerSecurityContext: {}
 
 podLabels: {}
@@ -69,7 +70,7 @@ affinity: {}
 topologySpreadConstraints: []
 priorityClassName: ""
 
-# Both need the Prometheus operator.
+# The ServiceMonitor and the PrometheusRule require the Prometheus Operator.
 serviceMonitor:
   enabled: false
   interval: 30s

@@ -1,4 +1,4 @@
-# `replicas` is not rendered, though it is given.
+# With autoscaling enabled, `replicas` must not be rendered even though it is set.
 replicas: 4
 autoscaling:
   enabled: true

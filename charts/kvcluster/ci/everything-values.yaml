@@ -1,4 +1,4 @@
-# Every field of the specification is set. The cluster need not come up with it.
+# Sets every field of the spec. The resulting cluster is not expected to start.
 fullnameOverride: everything
 labels:
   example.com/team: storage

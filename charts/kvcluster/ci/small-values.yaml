@@ -1,4 +1,4 @@
-# The least that a test can run.
+# The smallest cluster that a test can run.
 replicas: 1
 storage:
   size: 256Mi

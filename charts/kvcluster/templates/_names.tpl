@@ -12,17 +12,17 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- end -}}
 
 {{/*
-A part of the specification without what says nothing, so that the CRD's defaults hold. No spread at
-all says something: it takes the place of that over nodes and zones. So does an empty security
-context, which drops the fixed user and group.
+Renders a section of the spec without its empty values, so that the CRD's defaults apply. Two empty
+values are meaningful and are kept: empty topologySpreadConstraints disable the default spreading
+across nodes and zones, and an empty securityContext removes the fixed user and group.
 */}}
-{{- define "kvcluster.said" -}}
-{{- $said := dict -}}
+{{- define "kvcluster.omitEmpty" -}}
+{{- $kept := dict -}}
 {{- range $key, $value := . -}}
 {{- $mayBeEmpty := has $key (list "topologySpreadConstraints" "securityContext") -}}
 {{- if or $value (and $mayBeEmpty (not (kindIs "invalid" $value))) -}}
-{{- $_ := set $said $key $value -}}
+{{- $_ := set $kept $key $value -}}
 {{- end -}}
 {{- end -}}
-{{- with $said }}{{ toYaml . }}{{ end -}}
+{{- with $kept }}{{ toYaml . }}{{ end -}}
 {{- end -}}

@@ -1,7 +1,7 @@
 {{- if .Values.autoscaling.enabled }}
 {{- with .Values.autoscaling }}
 {{- if lt (int .maxReplicas) (int .minReplicas) }}
-{{- fail "autoscaling.maxReplicas is below autoscaling.minReplicas" }}
+{{- fail "autoscaling.maxReplicas must not be less than autoscaling.minReplicas" }}
 {{- end }}
 apiVersion: autoscaling/v2
 kind: HorizontalPodAutoscaler
@@ -11,7 +11,7 @@ metadata:
   labels:
     {{- include "kvcluster.labels" $ | nindent 4 }}
 spec:
-  # The KvCluster, never its StatefulSet: data has to move first.
+  # Target the KvCluster, never its StatefulSet: the operator must move the data first.
   scaleTargetRef:
     apiVersion: ringkv.dev/v1alpha1
     kind: KvCluster

@@ -13,7 +13,7 @@ metadata:
     {{- toYaml . | nindent 4 }}
   {{- end }}
 spec:
-  {{- /* Who renders a number owns it, and would fight the autoscaler at each upgrade. */}}
+  {{- /* If Helm rendered this field, every upgrade would override the autoscaler. */}}
   {{- if and (not .Values.autoscaling.enabled) .Values.replicas }}
   replicas: {{ int .Values.replicas }}
   {{- end }}
@@ -35,11 +35,11 @@ spec:
   {{- with .Values.durability }}
   durability: {{ . }}
   {{- end }}
-  {{- with include "kvcluster.said" .Values.storage }}
+  {{- with include "kvcluster.omitEmpty" .Values.storage }}
   storage:
     {{- . | nindent 4 }}
   {{- end }}
-  {{- with include "kvcluster.said" .Values.pvcRetentionPolicy }}
+  {{- with include "kvcluster.omitEmpty" .Values.pvcRetentionPolicy }}
   pvcRetentionPolicy:
     {{- . | nindent 4 }}
   {{- end }}
@@ -53,15 +53,15 @@ spec:
   imagePullSecrets:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-  {{- with include "kvcluster.said" .Values.node }}
+  {{- with include "kvcluster.omitEmpty" .Values.node }}
   node:
     {{- . | nindent 4 }}
   {{- end }}
   router:
     replicas: {{ int .Values.router.replicas }}
     service:
-      {{- include "kvcluster.said" .Values.router.service | nindent 6 }}
-    {{- with include "kvcluster.said" (omit .Values.router "replicas" "service") }}
+      {{- include "kvcluster.omitEmpty" .Values.router.service | nindent 6 }}
+    {{- with include "kvcluster.omitEmpty" (omit .Values.router "replicas" "service") }}
     {{- . | nindent 4 }}
     {{- end }}
   {{- if .Values.auth.enabled }}
@@ -81,7 +81,7 @@ spec:
     parallelHandoffs: {{ int . }}
     {{- end }}
   {{- end }}
-  {{- /* Rendering false would own the field, and conflict with `kubectl patch` under Helm 4. */}}
+  {{- /* Rendering false would make Helm 4 own the field and conflict with `kubectl patch`. */}}
   {{- if .Values.paused }}
   paused: true
   {{- end }}

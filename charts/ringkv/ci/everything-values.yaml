@@ -1,4 +1,4 @@
-# Every value is set, but for those of monitoring-values.yaml.
+# Sets every value except those in monitoring-values.yaml.
 image:
   repository: registry.example.com/ringkv
   digest: sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef

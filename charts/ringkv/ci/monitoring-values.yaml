@@ -1,4 +1,4 @@
-# Kinds of the Prometheus operator: a cluster without it refuses these manifests.
+# These resources require the Prometheus Operator's CRDs.
 serviceMonitor:
   enabled: true
   interval: 15s

@@ -1,4 +1,4 @@
-# Nothing at all that belongs to no namespace: for who may only use namespaces, where somebody else
+# Creates no cluster-scoped objects. For users who are limited to namespaces, after an administrator
 # has installed the CRD.
 watchNamespaces: [default]
 crds:

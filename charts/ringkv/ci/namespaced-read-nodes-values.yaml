@@ -1,4 +1,4 @@
-# Writes in one namespace only, and reads what healing needs everywhere.
+# Write access to one namespace, plus the cluster-wide read access that self-healing needs.
 watchNamespaces: [default]
 rbac:
   readNodes: true

@@ -1,3 +1,3 @@
-# No ClusterRole, and nothing else that belongs to no namespace but the CRD and the policy. The
-# namespace is the one that a test makes, or any other that exists.
+# The CRD and the admission policy are the only cluster-scoped objects. The watched namespace must
+# already exist.
 watchNamespaces: [default]

@@ -1,4 +1,4 @@
-# Two operators, one of which stands by, on different machines.
+# A leader and a standby operator on different nodes.
 replicas: 2
 topologySpreadConstraints:
   - topologyKey: kubernetes.io/hostname

@@ -1,4 +1,4 @@
-{{/* The name of everything in the release's namespace. */}}
+{{/* The base name of the objects in the release's namespace. */}}
 {{- define "ringkv.name" -}}
 {{- if .Values.fullnameOverride -}}
 {{- .Values.fullnameOverride | trunc 52 | trimSuffix "-" -}}
@@ -12,7 +12,7 @@
 {{- end -}}
 {{- end -}}
 
-{{/* The name of what belongs to no namespace: two releases in two namespaces may have one name. */}}
+{{/* The base name of cluster-scoped objects. It includes the namespace, as release names can repeat. */}}
 {{- define "ringkv.clusterName" -}}
 {{- $name := include "ringkv.name" . -}}
 {{- if eq $name .Release.Namespace -}}{{ $name }}{{- else -}}
@@ -37,7 +37,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- if .Values.serviceAccount.create -}}
 {{- .Values.serviceAccount.name | default (include "ringkv.name" .) -}}
 {{- else -}}
-{{- required "serviceAccount.name is needed with serviceAccount.create=false" .Values.serviceAccount.name -}}
+{{- required "serviceAccount.name is required if serviceAccount.create is false" .Values.serviceAccount.name -}}
 {{- end -}}
 {{- end -}}
 

@@ -1,6 +1,6 @@
 {{/*
-What the operator may do in the namespaces that it looks after. Parts are deleted by garbage
-collection, so delete is granted only where the operator itself decides that something goes.
+The operator's permissions in the namespaces that it watches. Garbage collection removes a cluster's
+objects, so delete is granted only for resources that the operator deletes itself.
 */}}
 {{- define "ringkv.rules" -}}
 - apiGroups: [ringkv.dev]
@@ -9,30 +9,31 @@ collection, so delete is granted only where the operator itself decides that som
 - apiGroups: [ringkv.dev]
   resources: [kvclusters/status]
   verbs: [get, patch]
-# An owner reference that blocks deletion needs this where such references are checked (OpenShift).
+# Needed to set blockOwnerDeletion if owner reference permissions are enforced, as on OpenShift.
 - apiGroups: [ringkv.dev]
   resources: [kvclusters/finalizers]
   verbs: [update]
 - apiGroups: [apps]
   resources: [statefulsets, deployments]
   verbs: [get, list, watch, create, patch]
-# delete: pods are replaced one at a time.
+# delete: rolling updates replace pods one at a time.
 - apiGroups: [""]
   resources: [pods]
   verbs: [get, list, watch, delete]
-# With three copies they are evicted instead, within their disruption budget.
+# The pods of a replicated cluster are evicted instead, which respects their disruption budget.
 - apiGroups: [""]
   resources: [pods/eviction]
   verbs: [create]
-# patch: volumes grow, and go with the cluster if they shall. delete: the volume of a server that left the ring.
+# patch: to expand volumes and apply the retention policy. delete: to remove the PVC of a shard that
+# has left the ring, or a PVC that is being replaced.
 - apiGroups: [""]
   resources: [persistentvolumeclaims]
   verbs: [get, list, watch, patch, delete]
 - apiGroups: [""]
   resources: [services, serviceaccounts]
   verbs: [get, list, watch, create, patch]
-# The two of each cluster, and the one that auth.existingSecret names. The operator asks only for
-# those with its label, but a rule cannot say so: with watchNamespaces it sees fewer namespaces.
+# For each cluster's two Secrets and its auth.existingSecret. The operator lists only Secrets with
+# its own label, but RBAC cannot express that. Use watchNamespaces to narrow this access.
 - apiGroups: [""]
   resources: [secrets]
   verbs: [get, list, watch, create, patch]
@@ -42,8 +43,8 @@ collection, so delete is granted only where the operator itself decides that som
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch]
-# The roles of servers and routers. Nobody can grant what he does not hold: they get parts of the
-# first and of the next rule.
+# To create the Roles of storage pods and routers. RBAC lets the operator grant only permissions
+# that it holds, so those Roles are subsets of the kvclusters and endpointslices rules.
 - apiGroups: [rbac.authorization.k8s.io]
   resources: [roles, rolebindings]
   verbs: [get, list, watch, create, patch]
@@ -55,9 +56,9 @@ collection, so delete is granted only where the operator itself decides that som
   verbs: [create, patch]
 {{- end -}}
 
-{{/* What it reads cluster-wide. Without these rights it deletes no claim of a dead node. */}}
+{{/* Cluster-wide read access. Without it, the operator never deletes the PVC of a dead node. */}}
 {{- define "ringkv.nodeRules" -}}
-# To keep replicas on different nodes and zones, and to tell whether a node is dead.
+# To spread replicas across nodes and zones, and to detect dead nodes.
 - apiGroups: [""]
   resources: [nodes]
   verbs: [get, list, watch]
@@ -68,7 +69,7 @@ collection, so delete is granted only where the operator itself decides that som
 - apiGroups: [storage.k8s.io]
   resources: [volumeattachments]
   verbs: [list, watch]
-# To tell whether a node has room for a replacement.
+# To check whether a node has capacity for a replacement pod.
 - apiGroups: [""]
   resources: [pods]
   verbs: [list]

@@ -1,6 +1,6 @@
 {{/*
-The security context of a pod. One that is given, even an empty one, drops the fixed IDs, so that
-OpenShift can assign its own.
+The pod security context. Setting one, even an empty one, removes the fixed user and group IDs so
+that OpenShift can assign its own.
 */}}
 {{- define "ringkv.securityContext" -}}
 {{- $context := dict "runAsNonRoot" true "seccompProfile" (dict "type" "RuntimeDefault") -}}

@@ -1,8 +1,8 @@
 {{- if .Values.admissionPolicy.enabled }}
 {{- /*
-Lowering the replicas of a StatefulSet ends servers that still hold data, whose keys are unavailable
-until the operator has undone it. Deletion is no update, garbage collection and the StatefulSet
-controller do not touch spec.replicas, and status is a subresource that is not matched.
+Scaling down the StatefulSet directly stops shards that still hold data, and their keys are
+unavailable until the operator reverts the change. The policy does not affect deletion, garbage
+collection, the StatefulSet controller or status updates, because none of them updates spec.replicas.
 */}}
 apiVersion: admissionregistration.k8s.io/v1
 kind: ValidatingAdmissionPolicy
@@ -27,10 +27,10 @@ spec:
         resources: [statefulsets, statefulsets/scale]
         operations: [UPDATE]
   matchConditions:
-    # A count of 0 is left out of a Scale.
+    # A Scale object omits spec.replicas if it is 0.
     - name: replicas-change
       expression: object.spec.?replicas.orValue(0) != oldObject.spec.?replicas.orValue(0)
-    # By the selector, which cannot be changed and is all that a Scale shows of its StatefulSet.
+    # Match on the selector, which is immutable and is the only identifying field that a Scale has.
     - name: of-a-kvcluster
       expression: >-
         request.?subResource.orValue('') == 'scale'
@@ -42,15 +42,15 @@ spec:
         request.userInfo.username !=
         'system:serviceaccount:{{ .Release.Namespace }}:{{ include "ringkv.serviceAccount" . }}'
   validations:
-    # A Scale carries no annotations of its StatefulSet, so `kubectl scale` is always refused.
+    # A Scale does not carry the StatefulSet's annotations, so `kubectl scale` is always rejected.
     - expression: >-
         request.?subResource.orValue('') == '' &&
         object.metadata.?annotations[?'ringkv.dev/break-glass'].orValue('') == 'true'
       messageExpression: >-
-        'the operator alone changes the replicas of this StatefulSet, after it has moved the data: use'
+        'only the operator may scale this StatefulSet, because it must move the data first: use'
         + ' "kubectl --namespace ' + request.namespace + ' scale kvcluster/' + request.name
         + ' --replicas=' + (object.spec.?replicas.orValue(0) == 0 ? 'N' : string(object.spec.replicas))
-        + '" instead. To override it in an emergency, set the annotation ringkv.dev/break-glass to'
+        + '" instead. To override this in an emergency, set the annotation ringkv.dev/break-glass to'
         + ' "true" on the StatefulSet, and change spec.replicas with "kubectl patch", not with'
         + ' "kubectl scale"'
       reason: Forbidden

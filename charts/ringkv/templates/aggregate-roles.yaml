@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "ringkv.labels" . | nindent 4 }}
     rbac.authorization.k8s.io/aggregate-to-view: "true"
-    # What may be edited can be seen.
+    # Users who can edit KvClusters must also be able to read them.
     rbac.authorization.k8s.io/aggregate-to-edit: "true"
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:

@@ -7,8 +7,8 @@ metadata:
     {{- include "ringkv.labels" . | nindent 4 }}
 spec:
   replicas: {{ .Values.replicas }}
-  # The old pod is stopped first, so that it releases its Lease and needs no room beside the new one.
-  # Recreate would also wait until it is gone, which a pod on a dead node never is.
+  # Stop the old pod first, so that it releases its Lease and no extra capacity is needed. Recreate
+  # would also wait for the old pod to disappear, which never happens on a dead node.
   strategy:
     type: RollingUpdate
     rollingUpdate:
@@ -28,7 +28,7 @@ spec:
       annotations:
         kubectl.kubernetes.io/default-container: operator
         {{- if and .Values.watchNamespaces .Values.rbac.readNodes }}
-        # The operator checks its rights only when it becomes leader, so a change must restart it.
+        # The operator checks its permissions only on becoming leader, so a change must restart it.
         ringkv.dev/read-nodes: "true"
         {{- end }}
         {{- with .Values.podAnnotations }}

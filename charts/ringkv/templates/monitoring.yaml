@@ -44,26 +44,26 @@ spec:
           labels:
             severity: warning
           annotations:
-            summary: No ringkv operator runs in {{ .Release.Namespace }}
+            summary: No ringkv operator is running in {{ .Release.Namespace }}
             description: >-
-              Clusters go on serving, but are neither scaled nor repaired until it runs again.
+              Clusters keep serving, but they are not scaled or repaired until the operator is back.
         - alert: RingkvOperatorWithoutLeader
           expr: sum(ringkv_operator_leads{{ $of }}) == 0
           for: 5m
           labels:
             severity: warning
           annotations:
-            summary: No ringkv operator in {{ .Release.Namespace }} leads
+            summary: The ringkv operator in {{ .Release.Namespace }} has no leader
             description: >-
-              Operators run, and none holds the Lease ringkv-operator: clusters are neither scaled nor
-              repaired. Their logs say what keeps them from it.
+              Operator pods are running, but none holds the Lease ringkv-operator, so clusters are
+              not scaled or repaired. Check the operator logs for the cause.
         - alert: RingkvReconcilesFail
           expr: sum(increase(ringkv_operator_reconciles_total{{ $failed }}[10m])) > 0
           for: 15m
           labels:
             severity: warning
           annotations:
-            summary: The ringkv operator in {{ .Release.Namespace }} cannot do something
+            summary: Reconciles are failing in the ringkv operator in {{ .Release.Namespace }}
             description: >-
               "kubectl get kvc --all-namespaces --output wide" shows which cluster is degraded, and why.
         - alert: RingkvClusterNotReconciled
@@ -74,7 +74,7 @@ spec:
           annotations:
             summary: The operator has not reconciled {{ $cluster }}
             description: >-
-              Its status may be stale, and it is neither scaled nor healed. See the operator's log.
+              The cluster's status may be stale, and it is not scaled or repaired. Check the operator log.
     - name: ringkv-copies
       rules:
         - alert: RingkvServerWithoutLeader
@@ -83,34 +83,36 @@ spec:
           labels:
             severity: critical
           annotations:
-            summary: Some keys of {{ $cluster }} have no server
+            summary: A shard of {{ $cluster }} has no leader
             description: >-
-              Two of three copies are away. The condition Available says which, and what to do.
+              The shard has lost its quorum, so its keys are unavailable. The Available condition
+              names the shard and explains what to do.
         - alert: RingkvCopiesMissing
           expr: ringkv_operator_copies_complete{{ $of }} < ringkv_operator_copies_wanted{{ $of }}
           for: 30m
           labels:
             severity: warning
           annotations:
-            summary: {{ $cluster }} lacks a copy
+            summary: {{ $cluster }} is missing a replica
             description: >-
-              One more failure would stop some keys. The conditions say what healing waits for.
+              One more failure would make some keys unavailable. The cluster's conditions show what
+              the repair is waiting for.
         - alert: RingkvCopiesShareAMachine
           expr: ringkv_operator_pods_sharing_a_machine{{ $of }} > 0
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: {{ $cluster }} would not outlive one of its machines
+            summary: {{ $cluster }} has replicas of one shard on the same node
             description: >-
-              The condition Spread names the pods.
+              Losing that node would make the shard unavailable. The Spread condition names the pods.
         - alert: RingkvLeadersChangeOften
           expr: increase(ringkv_operator_leader_changes_total{{ $of }}[10m]) > 5
           for: 1h
           labels:
             severity: warning
           annotations:
-            summary: The leaders of {{ $cluster }} keep changing
+            summary: Shard leaders in {{ $cluster }} are changing frequently
             description: >-
-              Disks or network may stall. The logs of the server pods say why each leader changed.
+              Disks or the network may be stalling. The storage pods log the reason for each change.
 {{- end }}

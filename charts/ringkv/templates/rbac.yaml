@@ -1,5 +1,5 @@
 {{- if .Values.rbac.create }}
-# The Lease of the leader.
+# Permissions for leader election.
 apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata:
@@ -12,7 +12,7 @@ rules:
     resources: [leases]
     resourceNames: [ringkv-operator]
     verbs: [get, patch, update]
-  # What is to be created has no name yet that a rule could match.
+  # RBAC cannot restrict create by resource name.
   - apiGroups: [coordination.k8s.io]
     resources: [leases]
     verbs: [create]

@@ -7,7 +7,7 @@ metadata:
     {{- include "ringkv.labels" . | nindent 4 }}
 spec:
   ipFamilyPolicy: PreferDualStack
-  # Its metrics say why it is not ready.
+  # Keep scraping an operator that is not ready, because its metrics show why.
   publishNotReadyAddresses: true
   selector:
     {{- include "ringkv.selector" . | nindent 4 }}

@@ -10,6 +10,6 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-# The pod asks for its token by itself.
+# The operator's pod opts in to the token explicitly.
 automountServiceAccountToken: false
 {{- end }}

@@ -1,8 +1,8 @@
 {{- $name := include "kvcluster.name" . }}
 {{- $host := printf "$(%s_SERVICE_HOST)" ($name | upper | replace "-" "_") }}
 {{- $own := printf "ghcr.io/ringkv/ringkv:%s" .Chart.AppVersion }}
-# Asks the routers for the cluster's status. While the Service is not there or no router answers, the
-# container fails and is started again, with the Service's variables as they then are.
+# Requests the cluster's status from the routers. If the Service does not exist yet or no router
+# responds, the container fails and restarts with up-to-date Service environment variables.
 apiVersion: v1
 kind: Pod
 metadata:
@@ -12,7 +12,7 @@ metadata:
     {{- include "kvcluster.labels" . | nindent 4 }}
   annotations:
     helm.sh/hook: test
-    # Kept until the next test, for its log.
+    # Keep the pod until the next test so that its log stays available.
     helm.sh/hook-delete-policy: before-hook-creation
 spec:
   restartPolicy: OnFailure
