@@ -1,4 +1,4 @@
-//! Shell. The process that holds the namespaces of a pod until it is killed.
+//! Shell. The pause container, which holds a pod's namespaces until it is killed.
 
 fn main() {
     loop {

@@ -6,20 +6,20 @@ use clap::{Parser, Subcommand, value_parser};
 
 use crate::layout::MAX_NODES;
 
-/// A real Kubernetes of several nodes on this machine
+/// Run a multi-node Kubernetes cluster on this machine
 #[derive(Clone, Debug, PartialEq, Eq, Parser)]
 #[command(bin_name = "cargo xtask cluster", no_binary_name = true)]
 pub(crate) struct Arguments {
     #[command(subcommand)]
     pub(crate) action: Action,
-    /// Where the cluster is [default: target/cluster]
+    /// The cluster's directory [default: target/cluster]
     #[arg(long = "dir", value_name = "DIRECTORY", global = true)]
     pub(crate) directory: Option<PathBuf>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Subcommand)]
 pub(crate) enum Action {
-    /// Start it, and install what it needs
+    /// Start the cluster, installing missing dependencies
     Up {
         #[arg(long, value_name = "N", default_value_t = 3)]
         #[arg(value_parser = value_parser!(u8).range(1..=i64::from(MAX_NODES)))]
@@ -28,26 +28,26 @@ pub(crate) enum Action {
         #[arg(long)]
         no_install: bool,
     },
-    /// End it and leave nothing behind
+    /// Stop the cluster and remove everything it created
     Down,
-    /// What runs
+    /// Show the cluster's processes and nodes
     Status,
-    /// What `up` starts in the background
+    /// Run the volume provisioner (`up` starts it in the background)
     #[command(hide = true)]
     ProvideVolumes,
-    /// Bring container images (docker archives) to every node
+    /// Load container images (Docker archives) into every node
     LoadImage {
         #[arg(required = true)]
         archives: Vec<PathBuf>,
     },
-    /// Cut a node off from the network
+    /// Disconnect a node from the network
     Disconnect { node: String },
-    /// End that
+    /// Reconnect a node to the network
     Connect { node: String },
-    /// Kill a node and cut its network; `control-plane` is the API server
+    /// Kill a node and disconnect it; `control-plane` selects the API server
     PowerOff { machine: String },
-    /// Start it again, or add the spare node (node4 beside three nodes)
+    /// Restart a node, or add the spare (node4 in a three-node cluster)
     PowerOn { machine: String },
-    /// Lose a node for good: power it off, delete its Node and wipe its `local` volumes
+    /// Remove a node permanently: power it off, delete its Node and wipe its `local` volumes
     Remove { node: String },
 }

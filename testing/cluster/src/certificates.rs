@@ -1,30 +1,30 @@
-//! Pure. The certificates of a test cluster: who presents which, and how openssl makes them.
+//! Pure. The test cluster's certificates, and the openssl arguments that create them.
 
 use std::path::Path;
 
 use crate::layout::{API_SERVICE_ADDRESS, HOST_ADDRESS, Layout};
 
-/// The name of the files of the certificate authority.
+/// File stem of the certificate authority's key and certificate.
 pub(crate) const AUTHORITY: &str = "ca";
-/// The name of the files of the key that signs the tokens of service accounts.
+/// File stem of the key that signs service account tokens.
 pub(crate) const SERVICE_ACCOUNTS: &str = "service-accounts";
-/// openssl's configuration. Its usual one would make an authority of every certificate.
+/// A minimal openssl configuration. The default one marks every certificate as a CA.
 pub(crate) const OPENSSL_CONFIG: &str = "[req]\ndistinguished_name = dn\n[dn]\n";
 
 const DAYS: &str = "3650";
 
-/// What the authority signs.
+/// A certificate signed by the cluster's CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Certificate {
-    /// The name of its files.
+    /// File stem of the key and the certificate.
     pub(crate) name: String,
-    /// In openssl's form.
+    /// The subject, in openssl's `-subj` syntax.
     pub(crate) subject: String,
-    /// For a server: the names and addresses that it is reached by.
+    /// The subject alternative names of a server certificate; `None` for a client certificate.
     pub(crate) server_names: Option<String>,
 }
 
-/// All certificates but the authority's own. Kubernetes reads user and groups from the subject.
+/// Lists all certificates except the CA's. Kubernetes reads user and groups from the subject.
 pub(crate) fn all(layout: &Layout) -> Vec<Certificate> {
     let mut certificates = vec![
         Certificate {
@@ -52,7 +52,7 @@ fn client(name: &str, subject: &str) -> Certificate {
     Certificate { name: name.to_owned(), subject: subject.to_owned(), server_names: None }
 }
 
-/// The arguments of openssl that make the authority.
+/// Returns the openssl arguments that create the CA.
 pub(crate) fn authority_arguments(layout: &Layout) -> Vec<String> {
     let mut arguments = request(layout, AUTHORITY, "/CN=ringkv-test-ca");
     for extension in ["basicConstraints=critical,CA:TRUE", "keyUsage=critical,keyCertSign,cRLSign"]
@@ -62,7 +62,7 @@ pub(crate) fn authority_arguments(layout: &Layout) -> Vec<String> {
     arguments
 }
 
-/// The arguments of openssl that make a certificate and its key.
+/// Returns the openssl arguments that create a certificate and its key.
 pub(crate) fn arguments(layout: &Layout, certificate: &Certificate) -> Vec<String> {
     let mut arguments = request(layout, &certificate.name, &certificate.subject);
     arguments.extend(["-CA".to_owned(), text(&layout.certificate(AUTHORITY))]);
@@ -80,7 +80,7 @@ pub(crate) fn arguments(layout: &Layout, certificate: &Certificate) -> Vec<Strin
     arguments
 }
 
-/// The arguments of openssl that make the key of service accounts.
+/// Returns the openssl arguments that create the service account signing key.
 pub(crate) fn service_account_arguments(layout: &Layout) -> Vec<String> {
     let key = text(&layout.key(SERVICE_ACCOUNTS));
     ["genpkey", "-quiet", "-algorithm", "RSA", "-out", &key].map(str::to_owned).to_vec()

@@ -1,4 +1,4 @@
-//! Shell. Each node's cgroup, in each hierarchy of version 1.
+//! Shell. Creates and removes each node's cgroup in every cgroup v1 hierarchy.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,14 +13,14 @@ use crate::wait::{self, Look};
 
 const EMPTY_WITHIN: Duration = Duration::from_secs(20);
 
-/// Makes the nodes' cgroups; kubelet makes those of pods in them.
+/// Creates the nodes' cgroups. The kubelet creates the pods' cgroups inside them.
 pub(crate) fn make(layout: &Layout, mounts: &[Mount]) -> anyhow::Result<()> {
     for hierarchy in cgroup_hierarchies(mounts, &["cgroup"]) {
         for node in layout.machines() {
             let cgroup = hierarchy.join(node.namespace());
             fs::create_dir_all(&cgroup)
-                .with_context(|| format!("cannot make {}", cgroup.display()))?;
-            // A new cpuset has no processor and no memory.
+                .with_context(|| format!("cannot create {}", cgroup.display()))?;
+            // A new cpuset has no CPUs and no memory nodes, so copy the parent's.
             for file in ["cpuset.cpus", "cpuset.mems"] {
                 if let Ok(value) = fs::read(hierarchy.join(file)) {
                     fs::write(cgroup.join(file), value)
@@ -32,13 +32,13 @@ pub(crate) fn make(layout: &Layout, mounts: &[Mount]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Ends every process in the nodes' cgroups and removes these.
+/// Kills every process in the nodes' cgroups, then removes the cgroups.
 pub(crate) fn remove(mounts: &[Mount]) -> anyhow::Result<()> {
-    // runc makes one in a hierarchy of version 2 too, where both are mounted.
+    // If cgroup v2 is mounted as well, runc also creates cgroups there.
     let hierarchies = cgroup_hierarchies(mounts, &["cgroup", "cgroup2"]);
     let roots: Vec<PathBuf> = hierarchies.flat_map(nodes_in).collect();
     kill_all(&roots)?;
-    wait::until("the removal of cgroups", EMPTY_WITHIN, None, || {
+    wait::until("the cgroups to be removed", EMPTY_WITHIN, None, || {
         for directory in roots.iter().flat_map(|root| below(root)).rev() {
             if let Err(error) = fs::remove_dir(&directory)
                 && error.kind() != std::io::ErrorKind::NotFound
@@ -50,17 +50,17 @@ pub(crate) fn remove(mounts: &[Mount]) -> anyhow::Result<()> {
     })
 }
 
-/// Ends every process in the cgroups of one node.
+/// Kills every process in one node's cgroups.
 pub(crate) fn empty(node: Node, mounts: &[Mount]) -> anyhow::Result<()> {
     let roots = cgroup_hierarchies(mounts, &["cgroup"]).map(|it| it.join(node.namespace()));
     kill_all(&roots.collect::<Vec<_>>())
 }
 
 fn kill_all(roots: &[PathBuf]) -> anyhow::Result<()> {
-    wait::until("the end of the containers", EMPTY_WITHIN, None, || {
+    wait::until("the containers to exit", EMPTY_WITHIN, None, || {
         let pids: Vec<i32> = roots.iter().flat_map(|root| processes_in(root)).collect();
         pids.iter().try_for_each(|pid| daemons::kill(*pid))?;
-        Ok(Look::is(pids.is_empty(), "some processes are left"))
+        Ok(Look::is(pids.is_empty(), "some processes are still running"))
     })
 }
 
@@ -71,7 +71,7 @@ fn nodes_in(hierarchy: &Path) -> Vec<PathBuf> {
     nodes.map(|entry| entry.path()).collect()
 }
 
-/// The directory and all in it, parents before children.
+/// Lists `root` and all directories below it, parents first.
 fn below(root: &Path) -> Vec<PathBuf> {
     let mut found = vec![root.to_path_buf()];
     let mut next = 0;

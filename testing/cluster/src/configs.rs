@@ -1,27 +1,27 @@
-//! Pure. The texts of the cluster's configuration files.
+//! Pure. Renders the cluster's configuration files from templates.
 
 use crate::certificates::AUTHORITY;
 use crate::layout::{Layout, Node, PAUSE_IMAGE};
 
-/// The class of volumes that claims get which name none.
+/// The manifest of the storage classes, including the default class.
 pub(crate) const STORAGE_CLASS: &str = include_str!("templates/storage-class.yaml");
 
-/// The configuration of a node's containerd.
+/// Renders a node's containerd configuration.
 pub(crate) fn containerd(layout: &Layout, node: Node) -> String {
     fill(include_str!("templates/containerd.toml"), layout, node)
 }
 
-/// How the pods of a node get onto the network.
+/// Renders a node's CNI configuration.
 pub(crate) fn cni(layout: &Layout, node: Node) -> String {
     fill(include_str!("templates/cni.json"), layout, node)
 }
 
-/// The configuration of a node's kubelet.
+/// Renders a node's kubelet configuration.
 pub(crate) fn kubelet(layout: &Layout, node: Node) -> String {
     fill(include_str!("templates/kubelet.yaml"), layout, node)
 }
 
-/// How who has the certificate of that name reaches the API server.
+/// Renders a kubeconfig that authenticates with the client certificate `name`.
 pub(crate) fn kubeconfig(layout: &Layout, name: &str) -> String {
     include_str!("templates/kubeconfig.yaml")
         .replace("${SERVER}", &layout.api_server())

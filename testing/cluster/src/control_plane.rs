@@ -1,5 +1,5 @@
-//! Shell. A control plane of Kubernetes alone, on the loopback, for tests that play the kubelet
-//! themselves: etcd, the API server and the controllers that need no node. It starts in seconds.
+//! Shell. A Kubernetes control plane on loopback, for tests that act as the kubelet themselves. It
+//! runs etcd, the API server and the controllers that need no nodes, and starts in seconds.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -13,21 +13,22 @@ use crate::{NODES_FILE, daemons, install, packages, up};
 
 const APPLIED_WITHIN: Duration = Duration::from_secs(60);
 
-/// A control plane that runs, and ends with this value.
+/// A running control plane. Dropping it stops its processes.
 pub struct ControlPlane {
     layout: Layout,
 }
 
 impl ControlPlane {
-    /// Starts one in that directory, empty.
+    /// Starts an empty control plane in `directory`.
     ///
     /// # Errors
-    /// Something is missing, or did not start.
+    /// Fails if a dependency is missing, the directory is not a test cluster's, or a component does
+    /// not start.
     pub fn start(directory: &Path) -> anyhow::Result<Self> {
         packages::provide_without_nodes()?;
         let installed = install::install(true)?;
         let layout = Layout::without_nodes(directory);
-        // What is left of one whose test was killed.
+        // Stop any processes left over from a killed test run.
         daemons::end(&daemons::records(&layout))?;
         if directory.exists() {
             let is_ours = directory.join(NODES_FILE).exists();
@@ -37,7 +38,7 @@ impl ControlPlane {
             fs::remove_dir_all(directory).context("cannot empty the directory")?;
         }
         fs::create_dir_all(directory)
-            .with_context(|| format!("cannot make {}", directory.display()))?;
+            .with_context(|| format!("cannot create {}", directory.display()))?;
         fs::write(layout.path(NODES_FILE), "0").context("cannot write to the directory")?;
         let plane = Self { layout };
         up::start_without_nodes(&plane.layout, &installed)
@@ -45,17 +46,17 @@ impl ControlPlane {
         Ok(plane)
     }
 
-    /// Applies a manifest, and waits until the definitions in it can be used.
+    /// Applies a manifest of CRDs and waits until they are established.
     ///
     /// # Errors
-    /// The API server refuses it.
+    /// Fails if the API server does not accept and establish them in time.
     pub fn apply(&self, manifest: &Path) -> anyhow::Result<()> {
         let manifest = manifest.display().to_string();
         let apply = ["apply", "--server-side", "--filename", &manifest];
         let condition = "--for=condition=Established";
         let established = ["wait", condition, "--timeout=4s", "--filename", &manifest];
-        // On a machine that is busy kubectl gives up before the API server does.
-        wait::until("the definitions", APPLIED_WITHIN, None, || {
+        // Retry, because kubectl can time out on a busy machine.
+        wait::until("the CRDs", APPLIED_WITHIN, None, || {
             let applied = up::kubectl(&self.layout, &apply);
             let result = applied.and_then(|_| up::kubectl(&self.layout, &established));
             Ok(match result {
@@ -65,7 +66,7 @@ impl ControlPlane {
         })
     }
 
-    /// How its admin reaches it.
+    /// Returns the path of the admin kubeconfig.
     #[must_use]
     pub fn kubeconfig(&self) -> PathBuf {
         self.layout.admin_kubeconfig()
@@ -75,7 +76,7 @@ impl ControlPlane {
 impl Drop for ControlPlane {
     fn drop(&mut self) {
         if let Err(error) = daemons::end(&daemons::records(&self.layout)) {
-            println!("the control plane has not ended: {error:#}");
+            println!("cannot stop the control plane: {error:#}");
         }
     }
 }

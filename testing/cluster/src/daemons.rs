@@ -1,5 +1,4 @@
-//! Shell. Starts the cluster's processes in the background, writes down which they are, and ends
-//! them.
+//! Shell. Starts the cluster's background processes, records their PIDs, and stops them.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -18,15 +17,15 @@ use crate::wait::{self, Look};
 
 const END_WITHIN: Duration = Duration::from_secs(20);
 
-/// Starts a program and writes it down.
+/// Starts a program in the background and records its PID.
 pub(crate) fn start(layout: &Layout, program: &Program) -> anyhow::Result<()> {
     let path = layout.log(&program.name);
     let log = File::create(&path).with_context(|| format!("cannot create {}", path.display()))?;
-    // A session of its own, so that no signal of a terminal reaches it. Both programs in front
-    // become the next one and keep the process id.
+    // A new session shields the daemon from terminal signals. `setsid` and `nsenter` both exec the
+    // next program, so the PID stays the same.
     let mut command = Command::new("setsid");
     if let Some(node) = program.node {
-        // Not `ip netns exec`: that mounts a /sys in which the cgroups are missing.
+        // `ip netns exec` would mount a /sys that lacks the cgroups.
         command.arg("nsenter").arg(format!("--net=/run/netns/{}", node.namespace()));
     }
     let child = command
@@ -38,35 +37,35 @@ pub(crate) fn start(layout: &Layout, program: &Program) -> anyhow::Result<()> {
         .stderr(log)
         .spawn()
         .with_context(|| format!("cannot start {}", program.name))?;
-    let pid = i32::try_from(child.id()).context("a process id out of range")?;
-    let started = started(pid).with_context(|| format!("{} ended at once", program.name))?;
+    let pid = i32::try_from(child.id()).context("PID out of range")?;
+    let started = started(pid).with_context(|| format!("{} exited immediately", program.name))?;
     let record = Record { name: program.name.clone(), pid, started };
     let mut records = OpenOptions::new().create(true).append(true).open(records_path(layout))?;
-    records.write_all(record.line().as_bytes()).context("cannot write down the process")
+    records.write_all(record.line().as_bytes()).context("cannot record the process")
 }
 
-/// The processes that were started.
+/// Reads the records of all started processes.
 pub(crate) fn records(layout: &Layout) -> Vec<Record> {
     parse_records(&fs::read_to_string(records_path(layout)).unwrap_or_default())
 }
 
-/// Whether the very process still runs.
+/// Whether the recorded process is still running. A reused PID does not count.
 pub(crate) fn is_alive(record: &Record) -> bool {
     started(record.pid) == Some(record.started)
 }
 
-/// Ends these processes at once; there is nothing that they would have to save.
+/// Kills the processes and waits for them to exit. They have no state worth saving.
 pub(crate) fn end(records: &[Record]) -> anyhow::Result<()> {
     for record in records.iter().filter(|record| is_alive(record)) {
         kill(record.pid)?;
     }
-    wait::until("the end of processes", END_WITHIN, None, || {
+    wait::until("processes to exit", END_WITHIN, None, || {
         let alive = records.iter().find(|record| is_alive(record));
         Ok(alive.map_or(Look::Found(()), |record| Look::NotYet(record.name.clone())))
     })
 }
 
-/// Ends a program, and forgets that it was started.
+/// Kills a program and removes its record.
 pub(crate) fn remove(layout: &Layout, program: &Program) -> anyhow::Result<()> {
     let (own, others): (Vec<_>, Vec<_>) =
         records(layout).into_iter().partition(|record| record.name == program.name);
@@ -74,23 +73,23 @@ pub(crate) fn remove(layout: &Layout, program: &Program) -> anyhow::Result<()> {
     Ok(fs::write(records_path(layout), others.iter().map(Record::line).collect::<String>())?)
 }
 
-/// Ends the shims of the containerd at the socket, which outlive it.
+/// Kills the shims of the containerd at `socket`. Shims outlive containerd itself.
 pub(crate) fn end_shims(socket: &Path) -> anyhow::Result<()> {
-    wait::until("the end of containerd's shims", END_WITHIN, None, || {
+    wait::until("containerd's shims to exit", END_WITHIN, None, || {
         let shims = shims_of(socket);
         for pid in &shims {
             kill(*pid)?;
         }
-        Ok(Look::is(shims.is_empty(), "some are left"))
+        Ok(Look::is(shims.is_empty(), "some shims are still running"))
     })
 }
 
-/// Ends a process; one that has ended by itself is as good.
+/// Sends SIGKILL. Succeeds if the process has already exited.
 pub(crate) fn kill(pid: i32) -> anyhow::Result<()> {
-    let pid = Pid::from_raw(pid).context("not a process id")?;
+    let pid = Pid::from_raw(pid).context("invalid PID")?;
     match kill_process(pid, Signal::KILL) {
         Ok(()) | Err(rustix::io::Errno::SRCH) => Ok(()),
-        Err(error) => Err(error).context("cannot end a process"),
+        Err(error) => Err(error).context("cannot kill the process"),
     }
 }
 

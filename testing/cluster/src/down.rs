@@ -1,4 +1,4 @@
-//! Shell. Ends a cluster, also one that was started only in part, and leaves nothing behind.
+//! Shell. Tears down a cluster, even a partially started one, and restores the machine.
 
 use std::path::Path;
 use std::time::Instant;
@@ -9,13 +9,13 @@ use crate::command::run;
 use crate::layout::{Layout, MAX_NODES};
 use crate::{cgroups, daemons, host, network, programs};
 
-/// Ends the cluster of that directory.
+/// Tears down the cluster in `directory`.
 pub(crate) fn end(directory: &Path) -> anyhow::Result<()> {
     let began = Instant::now();
     let say = |what: &str| println!("{:>6.1} s  {what}", began.elapsed().as_secs_f64());
     let layout = Layout::new(directory, MAX_NODES);
     let records = daemons::records(&layout);
-    // A step that fails does not keep the others from being taken, except for the last one.
+    // Continue after a failed step, but delete the directory only if every step succeeded.
     let mut failures = Vec::new();
     let mut note = |result: anyhow::Result<()>| {
         if let Err(error) = result {
@@ -27,21 +27,21 @@ pub(crate) fn end(directory: &Path) -> anyhow::Result<()> {
         note(daemons::end_shims(&layout.socket(*node)));
     }
     note(host::mounts().and_then(|mounts| cgroups::remove(&mounts)));
-    say("processes have ended");
+    say("stopped the processes");
     if layout.log(&programs::host_proxy(&layout).name).exists() {
         let proxy = layout.binary("kube-proxy").display().to_string();
-        // That of 1.33 also fails for the tools of the proxy modes that the cluster does not use.
+        // kube-proxy 1.33 also fails if tools for unused proxy modes are missing.
         let is_unused = |error: &anyhow::Error| format!("{error:#}").contains("nftables binary");
         note(run(&proxy, &["--cleanup"]).err().filter(|it| !is_unused(it)).map_or(Ok(()), Err));
     }
     note(host::unmount(&layout));
     note(network::remove());
     note(host::restore(&layout));
-    say("mounts and the network are removed");
+    say("removed the mounts and the network");
     if !failures.is_empty() {
-        bail!("the cluster has not ended as a whole:\n{}", failures.join("\n"));
+        bail!("the teardown is incomplete:\n{}", failures.join("\n"));
     }
     host::forget(&layout)?;
-    say("nothing is left");
+    say("removed the cluster");
     Ok(())
 }

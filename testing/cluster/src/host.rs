@@ -1,5 +1,4 @@
-//! Shell. What the cluster's programs change on the machine outside of the cluster's directory:
-//! how it was before, and how it becomes so again.
+//! Shell. Saves and restores the machine state that the cluster changes outside its own directory.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -12,11 +11,11 @@ use crate::records::{
     Mount, loopback_of_attachment, mounts_below, namespace_of_attachment, parse_mounts,
 };
 
-/// Where the directory of the cluster that runs is written down.
+/// File that holds the path of the running cluster's directory.
 const POINTER: &str = "/run/ringkv-cluster";
-/// Where CNI remembers which pods are attached to which network.
+/// CNI's cache of pod network attachments.
 const ATTACHMENTS: &str = "/var/lib/cni/results";
-/// Settings that `up` and kubelet change.
+/// Sysctls that `up` and the kubelet change.
 const SETTINGS: [&str; 7] = [
     "kernel/keys/root_maxbytes",
     "kernel/keys/root_maxkeys",
@@ -26,15 +25,15 @@ const SETTINGS: [&str; 7] = [
     "vm/overcommit_memory",
     "vm/panic_on_oom",
 ];
-/// A chain that every kube-proxy makes and none removes, since kubelet may use it too.
+/// An iptables chain that kube-proxy creates but never removes, as the kubelet may use it too.
 const FIREWALL: &str = "KUBE-FIREWALL";
-/// Both that proxies set rules for.
+/// kube-proxy installs rules for both IP families.
 const IPTABLES: [&str; 2] = ["iptables", "ip6tables"];
-/// Where `ip netns` mounts a directory on itself.
+/// `ip netns` bind-mounts this directory onto itself.
 const NAMESPACES: &str = "/run/netns";
-/// Directories that kubelet makes whatever its own is.
+/// Directories that the kubelet creates regardless of its `--root-dir`.
 const KUBELET_DIRECTORIES: [&str; 3] = ["/var/lib/kubelet", "/var/log/containers", "/var/log/pods"];
-/// Directories that containerd and CNI may share with others.
+/// Directories that containerd and CNI may share with other installations.
 const SHARED_DIRECTORIES: [&str; 8] = [
     "/run/containerd/s",
     "/run/containerd/fifo",
@@ -46,13 +45,13 @@ const SHARED_DIRECTORIES: [&str; 8] = [
     "/var/lib/cni",
 ];
 
-/// The directory of the cluster that runs, or ran and was not ended.
+/// Returns the directory of the cluster that was started and not yet torn down, if any.
 pub(crate) fn current() -> Option<PathBuf> {
     let text = fs::read_to_string(POINTER).ok()?;
     Some(PathBuf::from(text.trim_end()))
 }
 
-/// Writes down what `restore` needs.
+/// Saves the machine state that [`restore`] needs.
 pub(crate) fn remember(layout: &Layout) -> anyhow::Result<()> {
     fs::write(POINTER, format!("{}\n", layout.directory.display()))
         .with_context(|| format!("cannot write {POINTER}"))?;
@@ -62,7 +61,7 @@ pub(crate) fn remember(layout: &Layout) -> anyhow::Result<()> {
             settings.push_str(&format!("{name} {value}"));
         }
     }
-    fs::write(layout.path("settings"), settings).context("cannot write down settings")?;
+    fs::write(layout.path("settings"), settings).context("cannot save the sysctls")?;
     let absent = KUBELET_DIRECTORIES.iter().filter(|path| !Path::new(path).exists());
     let mut absent: Vec<&str> = absent.copied().collect();
     if !IPTABLES.iter().any(|iptables| has_firewall(iptables)) {
@@ -71,10 +70,11 @@ pub(crate) fn remember(layout: &Layout) -> anyhow::Result<()> {
     if !Path::new(NAMESPACES).exists() {
         absent.push(NAMESPACES);
     }
-    fs::write(layout.path("absent"), absent.join("\n")).context("cannot write down what is absent")
+    fs::write(layout.path("absent"), absent.join("\n"))
+        .context("cannot save the list of absent paths")
 }
 
-/// What is mounted.
+/// Reads the mount table.
 pub(crate) fn mounts() -> anyhow::Result<Vec<Mount>> {
     let text = fs::read_to_string("/proc/mounts").context("cannot read /proc/mounts")?;
     Ok(parse_mounts(&text))
@@ -89,11 +89,11 @@ pub(crate) fn unmount(layout: &Layout) -> anyhow::Result<()> {
         let path = Path::new(ATTACHMENTS).join(&name);
         let text = fs::read_to_string(&path).unwrap_or_default();
         if let Some(namespace) = namespace_of_attachment(&text) {
-            // It is not mounted any more if the pod was ended in time.
+            // The namespace is already unmounted if the pod shut down cleanly.
             let _ = run("umount", &[namespace]);
             let _ = fs::remove_file(namespace);
         }
-        fs::remove_file(&path).context("cannot remove what CNI remembers")?;
+        fs::remove_file(&path).context("cannot remove the CNI cache entry")?;
         if let Some(loopback) = loopback_of_attachment(&name) {
             let _ = fs::remove_file(Path::new(ATTACHMENTS).join(loopback));
         }
@@ -101,7 +101,7 @@ pub(crate) fn unmount(layout: &Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Sets back what `remember` has written down, and removes what was made elsewhere.
+/// Restores the state saved by [`remember`], and removes what the cluster created elsewhere.
 pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
     for node in &layout.nodes {
         shim_sockets(layout, *node).iter().for_each(|socket| drop(fs::remove_file(socket)));
@@ -110,7 +110,7 @@ pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
     for (name, value) in settings.lines().filter_map(|line| line.split_once(' ')) {
         let path = Path::new("/proc/sys").join(name);
         if fs::read_to_string(&path).is_ok_and(|now| now.trim_end() != value) {
-            fs::write(&path, value).with_context(|| format!("cannot set back {name}"))?;
+            fs::write(&path, value).with_context(|| format!("cannot restore {name}"))?;
         }
     }
     let absent = fs::read_to_string(layout.path("absent")).unwrap_or_default();
@@ -125,18 +125,19 @@ pub(crate) fn restore(layout: &Layout) -> anyhow::Result<()> {
     if absent.lines().any(|line| line == NAMESPACES)
         && fs::read_dir(NAMESPACES).is_ok_and(|mut entries| entries.next().is_none())
     {
-        // Not mounted if no namespace was made; in use if another makes one just now.
+        // May fail: it is not mounted if no namespace was created, or another process may be using
+        // it.
         let _ = run("umount", &[NAMESPACES]);
         let _ = fs::remove_dir(NAMESPACES);
     }
     for directory in SHARED_DIRECTORIES {
-        // Only if nothing is in it.
+        // Succeeds only if the directory is empty.
         let _ = fs::remove_dir(directory);
     }
     Ok(())
 }
 
-/// Removes the cluster's directory.
+/// Removes the cluster's directory and the file that points to it.
 pub(crate) fn forget(layout: &Layout) -> anyhow::Result<()> {
     if layout.directory.exists() {
         fs::remove_dir_all(&layout.directory)
@@ -163,14 +164,14 @@ fn remove_firewall(iptables: &str) -> anyhow::Result<()> {
     run(iptables, &["-w", "-X", FIREWALL]).map(drop)
 }
 
-/// By what names CNI remembers the attachments of the cluster's pods.
+/// Lists the CNI cache entries of the cluster's pods.
 fn attachments() -> Vec<String> {
     let entries = fs::read_dir(ATTACHMENTS).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| name.starts_with(NAMESPACE_PREFIX)).collect()
 }
 
-/// The sockets of a node's shims, which these do not remove when they are ended.
+/// Lists the sockets of a node's shims, which a killed shim leaves behind.
 fn shim_sockets(layout: &Layout, node: Node) -> Vec<PathBuf> {
     let tasks = layout.node_directory(node).join("run/io.containerd.runtime.v2.task/k8s.io");
     let tasks = fs::read_dir(tasks).into_iter().flatten().flatten();

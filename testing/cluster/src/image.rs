@@ -1,4 +1,4 @@
-//! Shell. Packs one program into a container image, without any tool for images.
+//! Shell. Packs a single program into a container image without an image builder.
 
 use std::fs;
 use std::path::Path;
@@ -7,26 +7,26 @@ use anyhow::Context;
 
 use crate::command::run;
 
-/// An image that holds one program and runs it.
+/// A container image with one program as its entrypoint.
 #[derive(Clone, Copy, Debug)]
 pub struct Image<'a> {
-    /// Where the program is on this machine.
+    /// Path of the program on this machine.
     pub program: &'a Path,
-    /// Its name in the root of the image.
+    /// File name of the program in the image's root directory.
     pub file: &'a str,
-    /// Who runs it, `user:group`; root if empty.
+    /// The `user:group` to run as; root if empty.
     pub user: &'a str,
 }
 
 impl Image<'_> {
-    /// Writes a docker archive of the image under these names.
+    /// Writes the image as a Docker archive, tagged with `names`.
     ///
     /// # Errors
-    /// A file cannot be read or written.
+    /// Fails if a file cannot be read or written.
     pub fn pack(&self, names: &[&str], archive: &Path) -> anyhow::Result<()> {
         let directory = archive.with_extension("unpacked");
         let root = directory.join("root");
-        fs::create_dir_all(&root).with_context(|| format!("cannot make {}", root.display()))?;
+        fs::create_dir_all(&root).with_context(|| format!("cannot create {}", root.display()))?;
         fs::copy(self.program, root.join(self.file))
             .with_context(|| format!("cannot copy {}", self.program.display()))?;
         let layer = directory.join("layer.tar");
@@ -46,7 +46,7 @@ impl Image<'_> {
         let unfinished = archive.with_extension("unfinished");
         tar(&unfinished, &directory, &["manifest.json", "config.json", "layer.tar"])?;
         fs::rename(&unfinished, archive).context("cannot rename the image")?;
-        fs::remove_dir_all(&directory).context("cannot remove what the image was made of")
+        fs::remove_dir_all(&directory).context("cannot remove the staging directory")
     }
 
     fn config(&self, digest: &str) -> String {
@@ -58,7 +58,7 @@ impl Image<'_> {
     }
 }
 
-/// The paths of the shared libraries that a program loads. `ldd` may fail for a static one.
+/// Lists the shared libraries that a program loads. `ldd` may fail on a static binary.
 fn libraries(program: &Path) -> Vec<String> {
     let listed = run("ldd", &[&program.display().to_string()]).unwrap_or_default();
     listed.split_whitespace().filter(|word| word.starts_with('/')).map(str::to_owned).collect()

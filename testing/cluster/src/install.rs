@@ -1,4 +1,4 @@
-//! Shell. Gets the programs of Kubernetes and helm from conda-forge, once per version.
+//! Shell. Installs Kubernetes and Helm from conda-forge, once per version.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -9,20 +9,20 @@ use crate::command::run;
 use crate::image::Image;
 use crate::layout::PAUSE_IMAGE;
 
-/// The variable that chooses another version of Kubernetes than [`DEFAULT_VERSION`].
+/// Environment variable that overrides [`DEFAULT_VERSION`].
 const VERSION_VARIABLE: &str = "RINGKV_KUBERNETES_VERSION";
 const DEFAULT_VERSION: &str = "1.34.3";
 const HELM: &str = "kubernetes-helm=4.2.0";
 
-/// What `up` needs.
+/// Paths of the installed files that `up` needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Installed {
-    /// Where the programs are.
+    /// Directory of the binaries.
     pub(crate) programs: PathBuf,
     pub(crate) pause_image: PathBuf,
 }
 
-/// What is installed, as micromamba names it.
+/// Returns the micromamba package specs.
 fn packages() -> [String; 2] {
     let version = env::var(VERSION_VARIABLE).ok().filter(|version| !version.is_empty());
     [format!("kubernetes={}", version.as_deref().unwrap_or(DEFAULT_VERSION)), HELM.to_owned()]
@@ -36,15 +36,15 @@ fn environment() -> PathBuf {
     target().join(packages().join("-"))
 }
 
-/// The directory of the programs of the chosen version, once they are installed.
+/// Returns the directory of the selected version's binaries.
 pub(crate) fn programs() -> PathBuf {
     environment().join("bin")
 }
 
-/// Installs what is missing, or fails if that is not allowed.
+/// Installs missing packages, or fails if any are missing and `may_install` is false.
 pub(crate) fn install(may_install: bool) -> anyhow::Result<Installed> {
     let (target, environment, packages) = (target(), environment(), packages());
-    fs::create_dir_all(&target).with_context(|| format!("cannot make {}", target.display()))?;
+    fs::create_dir_all(&target).with_context(|| format!("cannot create {}", target.display()))?;
     if !environment.exists() {
         let names = packages.join(" and ");
         ensure!(may_install, "{names} are not installed; run without --no-install once");
@@ -57,12 +57,12 @@ pub(crate) fn install(may_install: bool) -> anyhow::Result<Installed> {
         run("micromamba", &words).with_context(|| {
             format!("cannot install {names}; `micromamba search kubernetes` lists the versions")
         })?;
-        fs::rename(&unfinished, &environment).context("cannot rename what was installed")?;
+        fs::rename(&unfinished, &environment).context("cannot move the installation into place")?;
     }
     Ok(Installed { programs: programs(), pause_image: pause_image(&target)? })
 }
 
-/// The image of a program that does nothing, which holds the namespaces of a pod.
+/// Builds the pause image if it is missing, and returns the path of its archive.
 fn pause_image(target: &Path) -> anyhow::Result<PathBuf> {
     let image = target.join("pause.tar");
     if !image.exists() {

@@ -1,31 +1,31 @@
-//! Pure. Where the test cluster is: its directory, the names and addresses of its nodes.
+//! Pure. The test cluster's paths, and the names and addresses of its nodes.
 
 use std::path::{Path, PathBuf};
 
-/// The most nodes; their numbers are one digit of their addresses.
+/// A node's number must fit into one digit of its IP address.
 pub(crate) const MAX_NODES: u8 = 9;
-/// The volumes of this class lie in memory: a disk that other tests hold up would cause failovers.
+/// Storage class backed by tmpfs, because a disk stalled by other tests would cause failovers.
 pub(crate) const MEMORY_CLASS: &str = "memory";
-/// The volumes of this class are bound to their node, as on kind. They are in memory too.
+/// Storage class whose volumes are bound to their node, as on kind. Also backed by tmpfs.
 pub(crate) const LOCAL_CLASS: &str = "local";
 /// The bridge between the nodes and the host.
 pub(crate) const BRIDGE: &str = "ringkv0";
-/// The address of the host on the bridge, at which the API server listens.
+/// The host's address on the bridge, where the API server listens.
 pub(crate) const HOST_ADDRESS: &str = "172.30.0.1";
-/// All pods' addresses.
+/// The pod CIDR.
 pub(crate) const POD_RANGE: &str = "10.244.0.0/16";
-/// All Services' addresses.
+/// The Service CIDR.
 pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
-/// The Service address of the API server.
+/// The cluster IP of the API server's Service.
 pub(crate) const API_SERVICE_ADDRESS: &str = "10.96.0.1";
-/// With this the names of all network namespaces and cgroups of nodes begin.
+/// Name prefix of the nodes' network namespaces and cgroups.
 pub(crate) const NAMESPACE_PREFIX: &str = "ringkv-node";
-/// The image of every pod's first container.
+/// The pod sandbox image.
 pub(crate) const PAUSE_IMAGE: &str = "ringkv.test/pause:1";
-/// The longest path of a Unix socket, in bytes.
+/// Maximum length of a Unix socket path, in bytes.
 const MAX_SOCKET_PATH: usize = 107;
 
-/// A cluster and its directory.
+/// A cluster's directory, nodes and control plane addresses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Layout {
     pub(crate) directory: PathBuf,
@@ -33,19 +33,19 @@ pub(crate) struct Layout {
     pub(crate) listens: Listens,
 }
 
-/// Where the control plane listens. Ports apart from the usual ones, so that an etcd that the
-/// machine has is not met.
+/// The control plane's addresses. etcd uses non-default ports so as not to collide with an etcd
+/// installed on the machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Listens {
-    /// The API server.
+    /// The API server's address.
     pub(crate) address: &'static str,
     pub(crate) port: &'static str,
-    /// etcd, for its clients and for its like.
+    /// etcd's client URL.
     pub(crate) etcd_clients: &'static str,
     pub(crate) etcd_peers: &'static str,
 }
 
-/// Of a cluster of nodes, on the bridge.
+/// Addresses for a cluster with nodes.
 const ON_THE_BRIDGE: Listens = Listens {
     address: HOST_ADDRESS,
     port: "6443",
@@ -53,7 +53,7 @@ const ON_THE_BRIDGE: Listens = Listens {
     etcd_peers: "http://127.0.0.1:23800",
 };
 
-/// Of a control plane alone. It may run beside a cluster of nodes.
+/// Addresses for a control plane without nodes, which may run alongside a full cluster.
 const ON_THE_LOOPBACK: Listens = Listens {
     address: "127.0.0.1",
     port: "16443",
@@ -61,7 +61,7 @@ const ON_THE_LOOPBACK: Listens = Listens {
     etcd_peers: "http://127.0.0.1:23900",
 };
 
-/// One node, by its number, counted from 1.
+/// A node, identified by its number, starting at 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Node(pub(crate) u8);
 
@@ -71,14 +71,14 @@ impl Layout {
         Self { directory: directory.to_path_buf(), nodes, listens: ON_THE_BRIDGE }
     }
 
-    /// A control plane without any node.
+    /// Returns the layout of a control plane without nodes.
     pub(crate) fn without_nodes(directory: &Path) -> Self {
         let (directory, nodes) = (directory.to_path_buf(), Vec::new());
         Self { directory, nodes, listens: ON_THE_LOOPBACK }
     }
 
-    /// The nodes and, below `MAX_NODES`, one spare. The spare has a network, a containerd and
-    /// all images, but joins Kubernetes only when it is powered on.
+    /// Returns the nodes, plus one spare if there are fewer than `MAX_NODES`. The spare has a
+    /// network, a containerd and all images, but joins Kubernetes only when it is powered on.
     pub(crate) fn machines(&self) -> Vec<Node> {
         let last = self.nodes.last().filter(|last| last.0 < MAX_NODES);
         self.nodes.iter().copied().chain(last.map(|last| Node(last.0 + 1))).collect()
@@ -89,14 +89,14 @@ impl Layout {
         format!("https://{}:{}", self.listens.address, self.listens.port)
     }
 
-    /// Whether the sockets in the directory can be opened; the error says what to do.
+    /// Checks that the socket paths are short enough.
     pub(crate) fn check(&self) -> Result<(), String> {
         let longest = self.nodes.last().map(|node| self.socket(*node)).unwrap_or_default();
         let excess = longest.as_os_str().len().saturating_sub(MAX_SOCKET_PATH);
         if excess > 0 {
             return Err(format!(
-                "the path {} is {excess} bytes longer than that of a socket may be; \
-                 give a shorter directory with --dir",
+                "the path {} is {excess} bytes longer than a socket path allows; \
+                 choose a shorter directory with --dir",
                 longest.display()
             ));
         }
@@ -124,7 +124,7 @@ impl Layout {
         self.directory.join("pki").join(format!("{name}.kubeconfig"))
     }
 
-    /// The kubeconfig of who uses the cluster.
+    /// The admin kubeconfig, for users of the cluster.
     pub(crate) fn admin_kubeconfig(&self) -> PathBuf {
         self.directory.join("kubeconfig")
     }
@@ -137,7 +137,7 @@ impl Layout {
         self.directory.join(node.name())
     }
 
-    /// The directory of a class's volumes; for node-bound ones, of those on that node.
+    /// The directory of a storage class's volumes. Node-bound volumes have one per node.
     pub(crate) fn volumes(&self, class: &str, node: Option<&str>) -> PathBuf {
         let mut directory = self.path("volumes").join(class);
         directory.extend(node);
@@ -149,11 +149,11 @@ impl Layout {
         self.node_directory(node).join("containerd.sock")
     }
 
-    /// The node of that name.
+    /// Looks up a node by name.
     pub(crate) fn node(&self, name: &str) -> Result<Node, String> {
         self.machines().into_iter().find(|node| node.name() == name).ok_or_else(|| {
             let names: Vec<String> = self.machines().into_iter().map(Node::name).collect();
-            format!("there is no node {name}; there are {}", names.join(", "))
+            format!("unknown node {name}; expected one of {}", names.join(", "))
         })
     }
 }
@@ -163,7 +163,7 @@ impl Node {
         format!("node{}", self.0)
     }
 
-    /// The name of its network namespace, and of its cgroup in each hierarchy.
+    /// The name of the node's network namespace, and of its cgroup in each hierarchy.
     pub(crate) fn namespace(self) -> String {
         format!("{NAMESPACE_PREFIX}{}", self.0)
     }
@@ -176,7 +176,7 @@ impl Node {
         format!("10.244.{}.0/24", self.0)
     }
 
-    /// The host's end of its cable.
+    /// The host's end of the node's veth pair.
     pub(crate) fn link(self) -> String {
         format!("ringkv{}", self.0)
     }

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask cluster`: a real Kubernetes of several nodes on this machine, for tests.
-//! Each node has a network namespace, a containerd, a kubelet and a kube-proxy of its own.
+//! Shell. `cargo xtask cluster`: a multi-node Kubernetes cluster on this machine, for tests. Each
+//! node has its own network namespace, containerd, kubelet and kube-proxy.
 
 mod arguments;
 mod certificates;
@@ -38,17 +38,17 @@ pub use image::Image;
 use layout::Layout;
 use requirements::judge;
 
-/// In the cluster's directory: how many nodes it has. Also the sign that the directory is ours.
+/// File that holds the number of nodes. It also marks a directory as a test cluster's.
 const NODES_FILE: &str = "nodes";
 
-/// Runs a command of `cargo xtask cluster`.
+/// Runs a subcommand of `cargo xtask cluster`.
 ///
 /// # Errors
-/// What it does failed.
+/// Fails if the subcommand fails.
 pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     let arguments = Arguments::parse_from(arguments);
     let directory = match arguments.directory {
-        Some(directory) => std::path::absolute(directory).context("cannot tell the directory")?,
+        Some(directory) => std::path::absolute(directory).context("cannot resolve --dir")?,
         None => stages::root().join("target/cluster"),
     };
     match arguments.action {
@@ -68,10 +68,10 @@ pub fn run(arguments: &[String]) -> anyhow::Result<()> {
     }
 }
 
-/// Whether a test cluster can run on this machine.
+/// Checks that a test cluster can run on this machine.
 ///
 /// # Errors
-/// What it lacks.
+/// Names the first unmet requirement.
 pub fn can_run() -> anyhow::Result<()> {
     judge(facts())
 }
@@ -86,17 +86,17 @@ fn facts() -> [bool; 5] {
     ]
 }
 
-/// Whether a control plane without nodes can run on this machine: it needs less.
+/// Checks that a control plane without nodes can run on this machine.
 ///
 /// # Errors
-/// What it lacks.
+/// Names the first unmet requirement.
 pub fn can_run_without_nodes() -> anyhow::Result<()> {
     let [linux, root, debian, _, micromamba] = facts();
     let has_packages = packages::has_all_without_nodes();
     judge([linux, root || has_packages, debian || has_packages, true, micromamba])
 }
 
-/// Whether a cluster runs in that directory.
+/// Whether a cluster is running in `directory`.
 #[must_use]
 pub fn runs(directory: &Path) -> bool {
     existing(directory).is_ok_and(|layout| daemons::records(&layout).iter().any(daemons::is_alive))
@@ -106,27 +106,28 @@ fn up(layout: &Layout, may_install: bool) -> anyhow::Result<()> {
     can_run()?;
     layout.check().map_err(|wrong| anyhow!(wrong))?;
     if runs_already(layout)? {
-        println!("the cluster runs already");
+        println!("the cluster is already running");
         return usage(layout);
     }
     packages::provide(may_install)?;
     let installed = install::install(may_install)?;
     let began = Instant::now();
     fs::create_dir_all(&layout.directory)
-        .with_context(|| format!("cannot make {}", layout.directory.display()))?;
+        .with_context(|| format!("cannot create {}", layout.directory.display()))?;
     fs::write(layout.path(NODES_FILE), layout.nodes.len().to_string())
         .context("cannot write to the cluster's directory")?;
     up::start(layout, &installed, began).with_context(|| {
         let directory = layout.directory.display();
         format!(
-            "the cluster did not start; what there is of it is removed by\n\
-             cargo xtask cluster down --dir {directory}\nwhat went wrong"
+            "the cluster did not start; to clean up, run\n\
+             cargo xtask cluster down --dir {directory}\ncause"
         )
     })?;
     usage(layout)
 }
 
-/// Whether the cluster runs as a whole. Ends what is left of one that does not.
+/// Whether the requested cluster is already running and healthy. Removes a stale or different
+/// cluster, but fails if one is running in another directory.
 fn runs_already(layout: &Layout) -> anyhow::Result<bool> {
     let runs = |layout: &Layout| {
         let records = daemons::records(layout);
@@ -136,11 +137,11 @@ fn runs_already(layout: &Layout) -> anyhow::Result<bool> {
         Some(other) if other != layout.directory => {
             if runs(&Layout::new(&other, layout::MAX_NODES)) {
                 bail!(
-                    "a cluster runs already; end it first: cargo xtask cluster down --dir {}",
+                    "another cluster is running; stop it with: cargo xtask cluster down --dir {}",
                     other.display()
                 );
             }
-            println!("removing what is left of a cluster in {}", other.display());
+            println!("removing a stale cluster in {}", other.display());
             down::end(&other)?;
         }
         Some(_) => {
@@ -151,7 +152,7 @@ fn runs_already(layout: &Layout) -> anyhow::Result<bool> {
             if whole {
                 return Ok(true);
             }
-            println!("the cluster there is incomplete, or has another size or version: anew");
+            println!("recreating the cluster: it is incomplete, or its size or version differs");
             down::end(&layout.directory)?;
         }
         None if network::exists() => down::end(&layout.directory)?,
@@ -159,7 +160,10 @@ fn runs_already(layout: &Layout) -> anyhow::Result<bool> {
     }
     let mut entries = fs::read_dir(&layout.directory).into_iter().flatten();
     if entries.next().is_some() && !layout.path(NODES_FILE).exists() {
-        bail!("{} holds something else", layout.directory.display());
+        bail!(
+            "{} is not empty and is not the directory of a test cluster",
+            layout.directory.display()
+        );
     }
     if layout.directory.exists() {
         fs::remove_dir_all(&layout.directory).context("cannot empty the directory")?;
@@ -172,12 +176,12 @@ fn down(directory: &Path) -> anyhow::Result<()> {
     if !ours && host::current().is_none_or(|current| current != directory) {
         match host::current() {
             Some(current) => bail!(
-                "the cluster that runs is another one: cargo xtask cluster down --dir {}",
+                "a different cluster is running: cargo xtask cluster down --dir {}",
                 current.display()
             ),
             None if network::exists() => {}
             None => {
-                println!("no cluster runs");
+                println!("no cluster is running");
                 return Ok(());
             }
         }
@@ -192,7 +196,7 @@ fn existing(directory: &Path) -> anyhow::Result<Layout> {
     let nodes = fs::read_to_string(directory.join(NODES_FILE))
         .ok()
         .and_then(|text| text.trim().parse().ok())
-        .context("no cluster is there; start one with `cargo xtask cluster up`")?;
+        .context("no cluster found; start one with `cargo xtask cluster up`")?;
     Ok(Layout::new(directory, nodes))
 }
 
@@ -203,7 +207,7 @@ fn connect(layout: &Layout, node: &str, connected: bool) -> anyhow::Result<()> {
 
 fn status(layout: &Layout) -> anyhow::Result<()> {
     for record in daemons::records(layout) {
-        let state = if daemons::is_alive(&record) { "runs" } else { "has ended" };
+        let state = if daemons::is_alive(&record) { "running" } else { "exited" };
         println!("{:<26} {state}, process {}", record.name, record.pid);
     }
     print!("\n{}", up::kubectl(layout, &["get", "nodes", "--output", "wide"])?);

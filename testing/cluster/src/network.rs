@@ -1,5 +1,5 @@
-//! Shell. The network between the nodes: a namespace for each, cables to a bridge, routes to
-//! their pods.
+//! Shell. The cluster's network: a namespace per node, veth pairs to a bridge, and routes to the
+//! pod subnets.
 
 use std::fs;
 use std::path::Path;
@@ -9,12 +9,12 @@ use anyhow::Context;
 use crate::command::{run, run_words};
 use crate::layout::{BRIDGE, HOST_ADDRESS, Layout, NAMESPACE_PREFIX, Node};
 
-/// What the nodes' own namespaces need: to forward, and to translate Service addresses between
-/// two pods of the same node too.
+/// Sysctls for each node's namespace: enable forwarding, and pass bridged traffic through iptables
+/// so that Service addresses also work between pods on the same node.
 const NODE_SETTINGS: &str = "echo 1 > /proc/sys/net/ipv4/ip_forward && \
      echo 1 > /proc/sys/net/bridge/bridge-nf-call-iptables";
 
-/// Lays the network.
+/// Creates the network.
 pub(crate) fn lay(layout: &Layout) -> anyhow::Result<()> {
     run_words(&format!("ip link add {BRIDGE} type bridge"))?;
     run_words(&format!("ip address add {HOST_ADDRESS}/24 dev {BRIDGE}"))?;
@@ -22,7 +22,7 @@ pub(crate) fn lay(layout: &Layout) -> anyhow::Result<()> {
     for rule in forward_rules() {
         run_words(&format!("iptables -w -I {rule}"))?;
     }
-    fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot allow forwarding")?;
+    fs::write("/proc/sys/net/ipv4/ip_forward", "1").context("cannot enable IP forwarding")?;
     layout.machines().into_iter().try_for_each(lay_node)
 }
 
@@ -40,26 +40,26 @@ fn lay_node(node: Node) -> anyhow::Result<()> {
     run("nsenter", &[&enter, "sh", "-c", NODE_SETTINGS]).map(drop)
 }
 
-/// Sets a node's cable up or down.
+/// Brings a node's link up or down.
 pub(crate) fn connect(node: Node, connected: bool) -> anyhow::Result<()> {
     let state = if connected { "up" } else { "down" };
     run_words(&format!("ip link set {} {state}", node.link())).map(drop)
 }
 
-/// Whether there is a network of a test cluster.
+/// Whether a test cluster's bridge exists.
 pub(crate) fn exists() -> bool {
     Path::new("/sys/class/net").join(BRIDGE).exists()
 }
 
-/// Takes all of it away, whatever there is of it. Cables and routes go with their ends.
+/// Removes whatever exists of the network. Routes disappear with their interfaces.
 pub(crate) fn remove() -> anyhow::Result<()> {
     for namespace in namespaces() {
         run_words(&format!("ip netns delete {namespace}"))?;
     }
-    // Deleted namespaces live on until the kernel comes to it, and their cables with them.
+    // The kernel frees deleted namespaces asynchronously, and their links linger until then.
     for link in (1..=super::layout::MAX_NODES).map(|number| Node(number).link()) {
         if Path::new("/sys/class/net").join(&link).exists() {
-            // It may go by itself in this very moment.
+            // The kernel may remove the link concurrently.
             let _ = run_words(&format!("ip link delete {link}"));
         }
     }
@@ -72,8 +72,8 @@ pub(crate) fn remove() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What a pod sends to an address that nobody has here, as that of a deleted Service, must not take
-/// the machine's default route.
+/// Keeps traffic on the bridge. Packets to an unassigned address, such as that of a deleted
+/// Service, must not leave through the machine's default route.
 fn forward_rules() -> [String; 2] {
     [
         format!("FORWARD -i {BRIDGE} -o {BRIDGE} -j ACCEPT"),

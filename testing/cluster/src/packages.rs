@@ -1,15 +1,15 @@
-//! Shell. Installs the Debian packages that a cluster is made of and its tests use.
+//! Shell. Installs the Debian packages that the cluster and its tests need.
 
 use stages::packages;
 
-/// A file, and the package that has it.
+/// Required files, each with the package that provides it.
 const FILES: [(&str, &str); 12] = [
     ("/usr/bin/containerd", "containerd"),
     ("/usr/bin/etcd", "etcd-server"),
     ("/usr/bin/nsenter", "util-linux"),
     ("/usr/bin/openssl", "openssl"),
     ("/usr/bin/redis-cli", "redis-tools"),
-    // containerd forwards ports with it.
+    // containerd uses socat for port forwarding.
     ("/usr/bin/socat", "socat"),
     ("/usr/lib/cni/bridge", "containernetworking-plugins"),
     ("/usr/sbin/conntrack", "conntrack"),
@@ -19,20 +19,20 @@ const FILES: [(&str, &str); 12] = [
     ("/bin/tar", "tar"),
 ];
 
-/// What a control plane without nodes is made of.
+/// The packages that a control plane without nodes needs.
 const WITHOUT_NODES: [&str; 2] = ["etcd-server", "openssl"];
 
-/// Installs what is missing.
+/// Installs missing packages.
 pub(crate) fn provide(may_install: bool) -> anyhow::Result<()> {
     packages::provide(&FILES, may_install)
 }
 
-/// Whether nothing is missing of what a control plane without nodes needs.
+/// Whether all packages for a control plane without nodes are installed.
 pub(crate) fn has_all_without_nodes() -> bool {
     without_nodes().iter().all(|(file, _)| packages::is_there(file))
 }
 
-/// Installs what is missing of what a control plane without nodes needs.
+/// Installs the missing packages for a control plane without nodes.
 pub(crate) fn provide_without_nodes() -> anyhow::Result<()> {
     packages::provide(&without_nodes(), true)
 }

@@ -1,14 +1,14 @@
-//! Shell. Machines that die, are started again, or are lost for good.
+//! Shell. Simulates node failures: power off, power on, and permanent loss.
 
 use anyhow::anyhow;
 
 use crate::layout::Layout;
 use crate::{cgroups, daemons, host, network, programs, up, volumes};
 
-/// The machine of the API server.
+/// The name that selects the API server instead of a node.
 const CONTROL_PLANE: &str = "control-plane";
 
-/// Cuts its network, and kills its kubelet and containers.
+/// Disconnects a node and kills its kubelet and containers, or kills the API server.
 pub(crate) fn off(layout: &Layout, machine: &str) -> anyhow::Result<()> {
     if machine == CONTROL_PLANE {
         return daemons::remove(layout, &programs::api_server(layout));
@@ -21,7 +21,7 @@ pub(crate) fn off(layout: &Layout, machine: &str) -> anyhow::Result<()> {
     cgroups::empty(node, &host::mounts()?)
 }
 
-/// Starts a machine. The spare, or a node that was removed, registers as a new Node.
+/// Starts a node or the API server. The spare, or a removed node, registers as a new Node.
 pub(crate) fn on(layout: &Layout, machine: &str) -> anyhow::Result<()> {
     if machine == CONTROL_PLANE {
         daemons::start(layout, &programs::api_server(layout))?;
@@ -35,7 +35,7 @@ pub(crate) fn on(layout: &Layout, machine: &str) -> anyhow::Result<()> {
     })
 }
 
-/// Loses a node for good: powers it off, deletes its Node and wipes its node-bound volumes.
+/// Removes a node permanently: powers it off, deletes its Node and wipes its node-bound volumes.
 pub(crate) fn remove(layout: &Layout, name: &str) -> anyhow::Result<()> {
     let node = layout.node(name).map_err(|wrong| anyhow!(wrong))?;
     off(layout, name)?;

@@ -1,11 +1,11 @@
-//! Pure. The programs of a cluster and their arguments.
+//! Pure. The command lines of the cluster's components.
 
 use std::path::{Path, PathBuf};
 
 use crate::certificates::{AUTHORITY, SERVICE_ACCOUNTS};
 use crate::layout::{Layout, Node, POD_RANGE, SERVICE_RANGE};
 
-/// The controllers that bring the objects of a cluster to life where there is no node.
+/// The controllers enabled on a control plane without nodes.
 const CONTROLLERS_WITHOUT_NODES: [&str; 10] = [
     "deployment-controller",
     "disruption-controller",
@@ -22,11 +22,11 @@ const CONTROLLERS_WITHOUT_NODES: [&str; 10] = [
 /// A program to start.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// Of the process and of its log.
+    /// Names the process record and the log file.
     pub(crate) name: String,
     pub(crate) binary: PathBuf,
     pub(crate) arguments: Vec<String>,
-    /// The node in whose network it runs; none for the host.
+    /// The node whose network namespace the program runs in; `None` for the host's.
     pub(crate) node: Option<Node>,
 }
 
@@ -41,7 +41,7 @@ pub(crate) fn etcd(layout: &Layout) -> Program {
             flag("listen-peer-urls", layout.listens.etcd_peers),
             flag("initial-advertise-peer-urls", layout.listens.etcd_peers),
             flag("initial-cluster", &format!("default={}", layout.listens.etcd_peers)),
-            // It need not outlive the machine.
+            // The data need not survive a reboot.
             "--unsafe-no-fsync".to_owned(),
         ],
         node: None,
@@ -60,7 +60,7 @@ pub(crate) fn api_server(layout: &Layout) -> Program {
         flag("tls-private-key-file", &text(&layout.key("apiserver"))),
         flag("kubelet-client-certificate", &text(&layout.certificate("apiserver-kubelet"))),
         flag("kubelet-client-key", &text(&layout.key("apiserver-kubelet"))),
-        // The names of nodes resolve nowhere.
+        // Node names do not resolve.
         flag("kubelet-preferred-address-types", "InternalIP"),
         flag("service-account-issuer", "https://kubernetes.default.svc"),
         flag("service-account-key-file", &service_accounts),
@@ -71,7 +71,7 @@ pub(crate) fn api_server(layout: &Layout) -> Program {
         flag("allow-privileged", "true"),
     ];
     if layout.nodes.is_empty() {
-        // A Service of it could not lead to the loopback.
+        // A Service endpoint cannot be a loopback address.
         arguments.push(flag("endpoint-reconciler-type", "none"));
     }
     kubernetes(layout, "kube-apiserver", arguments)
@@ -86,16 +86,16 @@ pub(crate) fn controller_manager(layout: &Layout) -> Program {
         flag("root-ca-file", &text(&layout.certificate(AUTHORITY))),
         flag("cluster-signing-cert-file", &text(&layout.certificate(AUTHORITY))),
         flag("cluster-signing-key-file", &text(&layout.key(AUTHORITY))),
-        // Each node has its range of addresses from its own configuration.
+        // Each node's pod CIDR comes from its own configuration.
         flag("allocate-node-cidrs", "false"),
         flag("cluster-cidr", POD_RANGE),
-        // A lost node is noticed soon: tests wait for it.
+        // Detect failed nodes quickly, because tests wait for that.
         flag("node-monitor-period", "2s"),
         flag("node-monitor-grace-period", "16s"),
     ];
     if layout.nodes.is_empty() {
         arguments.push(flag("controllers", &CONTROLLERS_WITHOUT_NODES.join(",")));
-        // Beside that of a cluster of nodes, and for many tests at a time.
+        // Avoid a port conflict with a full cluster, and allow for many concurrent tests.
         arguments.push(flag("secure-port", "0"));
         arguments.push(flag("kube-api-qps", "1000"));
         arguments.push(flag("kube-api-burst", "2000"));
@@ -111,7 +111,7 @@ pub(crate) fn scheduler(layout: &Layout) -> Program {
     kubernetes(layout, "kube-scheduler", arguments)
 }
 
-/// This very program, with another task.
+/// The volume provisioner, which is a hidden subcommand of xtask.
 pub(crate) fn volume_provisioner(layout: &Layout, xtask: PathBuf) -> Program {
     let words = ["cluster", "provide-volumes", "--dir"].map(str::to_owned);
     let arguments = words.into_iter().chain([text(&layout.directory)]).collect();
@@ -128,8 +128,8 @@ pub(crate) fn containerd(layout: &Layout, node: Node) -> Program {
     }
 }
 
-/// What starts and stops with a node. A kube-proxy may exit when its Node is deleted, so the
-/// host's goes with the node whose name it uses.
+/// The programs that start and stop with a node. A kube-proxy may exit when its Node is deleted, so
+/// the host's proxy restarts with the node whose name it uses.
 pub(crate) fn of_node(layout: &Layout, node: Node) -> Vec<Program> {
     let host = (node == Node(1)).then(|| host_proxy(layout));
     [kubelet(layout, node), proxy(layout, node)].into_iter().chain(host).collect()
@@ -153,8 +153,8 @@ pub(crate) fn proxy(layout: &Layout, node: Node) -> Program {
     on_node(kubernetes(layout, "kube-proxy", proxy_arguments(layout, node)), node)
 }
 
-/// One more proxy, with which the host reaches Services too. It takes part as the first node,
-/// which matters only to Services that keep to one node.
+/// An extra kube-proxy that makes Services reachable from the host. It identifies as the first
+/// node, which only matters for Services with a node-local traffic policy.
 pub(crate) fn host_proxy(layout: &Layout) -> Program {
     let mut program = kubernetes(layout, "kube-proxy", proxy_arguments(layout, Node(1)));
     program.name = "kube-proxy-host".to_owned();
@@ -169,7 +169,7 @@ fn proxy_arguments(layout: &Layout, node: Node) -> Vec<String> {
         flag("cluster-cidr", POD_RANGE),
         flag("healthz-bind-address", "127.0.0.1:10256"),
         flag("metrics-bind-address", "127.0.0.1:10249"),
-        // Settings of the whole machine stay as they are.
+        // Leave machine-wide sysctls unchanged.
         flag("iptables-localhost-nodeports", "false"),
         flag("conntrack-max-per-core", "0"),
         flag("conntrack-tcp-timeout-established", "0s"),

@@ -1,25 +1,25 @@
-//! Pure. What is written down about processes and mounts, so that only what is the cluster's own
-//! is ended.
+//! Pure. Parses process records, mounts and CNI cache entries, so that teardown touches only what
+//! belongs to the cluster.
 
 use std::path::{Path, PathBuf};
 
-/// A process that was started. A process id alone may long be another's.
+/// A started process. The start time guards against PID reuse.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Record {
     pub(crate) name: String,
     pub(crate) pid: i32,
-    /// In clock ticks since the machine started.
+    /// Start time, in clock ticks since boot.
     pub(crate) started: u64,
 }
 
 impl Record {
-    /// The line of it.
+    /// Formats the record as one line.
     pub(crate) fn line(&self) -> String {
         format!("{} {} {}\n", self.pid, self.started, self.name)
     }
 }
 
-/// Reads such lines. A half-written one is left out.
+/// Parses lines written by [`Record::line`], skipping partially written ones.
 pub(crate) fn parse_records(text: &str) -> Vec<Record> {
     let parse = |line: &str| {
         let mut words = line.split_ascii_whitespace();
@@ -30,7 +30,7 @@ pub(crate) fn parse_records(text: &str) -> Vec<Record> {
     text.lines().filter_map(parse).collect()
 }
 
-/// Whether /proc/PID/cmdline is that of a shim of the containerd at that socket.
+/// Whether the contents of /proc/PID/cmdline belong to a shim of the containerd at `socket`.
 pub(crate) fn is_shim_of(command_line: &[u8], socket: &Path) -> bool {
     let mut words = command_line.split(|byte| *byte == 0);
     let program = words.next().unwrap_or_default();
@@ -46,7 +46,7 @@ pub(crate) struct Mount {
     pub(crate) options: String,
 }
 
-/// Reads /proc/mounts, in the order of mounting.
+/// Parses /proc/mounts, preserving the mount order.
 pub(crate) fn parse_mounts(text: &str) -> Vec<Mount> {
     let parse = |line: &str| {
         let mut words = line.split(' ').skip(1);
@@ -57,13 +57,13 @@ pub(crate) fn parse_mounts(text: &str) -> Vec<Mount> {
     text.lines().filter_map(parse).collect()
 }
 
-/// What is mounted in or below the directory, the last mounted first.
+/// Lists the mount points at or below `directory`, most recent first.
 pub(crate) fn mounts_below<'a>(mounts: &'a [Mount], directory: &Path) -> Vec<&'a Path> {
     let targets = mounts.iter().rev().map(|mount| mount.target.as_path());
     targets.filter(|target| target.starts_with(directory)).collect()
 }
 
-/// Where hierarchies of cgroups are mounted, of version 1 (`cgroup`) or 2 (`cgroup2`).
+/// Lists the mount points of cgroup hierarchies of the given types: `cgroup` (v1) or `cgroup2`.
 pub(crate) fn cgroup_hierarchies<'a>(
     mounts: &'a [Mount],
     kinds: &'a [&str],
@@ -72,14 +72,14 @@ pub(crate) fn cgroup_hierarchies<'a>(
     cgroups.map(|mount| mount.target.as_path())
 }
 
-/// Whether the memory of cgroups of version 1 is accounted.
+/// Whether the cgroup v1 memory controller is mounted.
 pub(crate) fn has_memory_hierarchy(mounts: &[Mount]) -> bool {
     mounts.iter().any(|mount| {
         mount.kind == "cgroup" && mount.options.split(',').any(|option| option == "memory")
     })
 }
 
-/// The path of a pod's network namespace, from what CNI remembers of its attachment to a network.
+/// Extracts the path of a pod's network namespace from its CNI cache entry.
 pub(crate) fn namespace_of_attachment(json: &str) -> Option<&str> {
     let values = json.split("\"sandbox\":").skip(1);
     let mut paths =
@@ -87,13 +87,13 @@ pub(crate) fn namespace_of_attachment(json: &str) -> Option<&str> {
     paths.find(|path| path.contains("/run/netns/cni-") && !path.contains(".."))
 }
 
-/// The name under which CNI remembers the loopback of the same pod.
+/// Returns the name of the CNI cache entry for the same pod's loopback interface.
 pub(crate) fn loopback_of_attachment(name: &str) -> Option<String> {
     let (_, container) = name.strip_suffix("-eth0")?.rsplit_once('-')?;
     Some(format!("cni-loopback-{container}-lo"))
 }
 
-/// Undoes the octal escapes for blanks of /proc/mounts.
+/// Decodes the octal escapes that /proc/mounts uses for whitespace and backslashes.
 fn unescape(text: &str) -> String {
     text.replace("\\040", " ").replace("\\011", "\t").replace("\\134", "\\")
 }

@@ -1,4 +1,4 @@
-//! What the pure parts decide: arguments, requirements, records, certificates and texts.
+//! Tests of the pure modules: arguments, requirements, records, certificates and templates.
 
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ fn layout() -> Layout {
 }
 
 #[test]
-fn the_command_line() {
+fn parses_the_command_line() {
     let parse = |line: &str| Arguments::try_parse_from(line.split_whitespace()).ok();
     let is = |action, directory: Option<&str>| {
         Some(Arguments { action, directory: directory.map(PathBuf::from) })
@@ -53,7 +53,7 @@ fn the_command_line() {
 }
 
 #[test]
-fn requirements_are_named_one_after_the_other() {
+fn reports_the_first_unmet_requirement() {
     for (place, need) in ["Linux", "root", "Debian", "cgroups", "micromamba"].iter().enumerate() {
         let lacks = judge(std::array::from_fn(|other| other < place)).expect_err(need);
         assert!(lacks.to_string().contains(need), "{lacks}");
@@ -62,7 +62,7 @@ fn requirements_are_named_one_after_the_other() {
 }
 
 #[test]
-fn a_path_too_long_for_a_socket() {
+fn rejects_a_directory_too_long_for_socket_paths() {
     let with_bytes = |n: usize| {
         let end = "/node3/containerd.sock".len();
         Layout::new(Path::new(&format!("/{}", "d".repeat(n - 1 - end))), 3)
@@ -72,16 +72,16 @@ fn a_path_too_long_for_a_socket() {
 }
 
 #[test]
-fn nodes_by_name() {
+fn looks_up_nodes_by_name() {
     assert_eq!(layout().node("node3"), Ok(Node(3)));
     assert_eq!(
         layout().node("node5"),
-        Err("there is no node node5; there are node1, node2, node3, node4".to_owned())
+        Err("unknown node node5; expected one of node1, node2, node3, node4".to_owned())
     );
 }
 
 #[test]
-fn there_is_a_spare_node_while_addresses_last() {
+fn has_a_spare_node_below_the_node_limit() {
     assert_eq!(layout().machines(), [Node(1), Node(2), Node(3), Node(4)]);
     let largest = Layout::new(Path::new("/cluster"), MAX_NODES);
     assert_eq!(largest.machines(), largest.nodes);
@@ -89,14 +89,14 @@ fn there_is_a_spare_node_while_addresses_last() {
 }
 
 #[test]
-fn half_written_records_are_left_out() {
+fn skips_partially_written_records() {
     let record = Record { name: "etcd".to_owned(), pid: 7, started: 99 };
     assert_eq!(parse_records(&record.line()), vec![record.clone()]);
     assert_eq!(parse_records(&format!("{}8 10", record.line())), [record]);
 }
 
 #[test]
-fn shims_are_known_by_their_containerd() {
+fn identifies_shims_by_their_containerd_socket() {
     let socket = Path::new("/cluster/node1/containerd.sock");
     let line = |program: &str, socket: &str| {
         [program, "-namespace", "k8s.io", "-address", socket, ""].join("\0").into_bytes()
@@ -109,7 +109,7 @@ fn shims_are_known_by_their_containerd() {
 }
 
 #[test]
-fn mounts() {
+fn parses_mounts() {
     let mounts = parse_mounts(
         "/dev/vda / ext4 rw 0 0\n\
          cgroup /sys/fs/cgroup/memory cgroup rw,relatime,memory 0 0\n\
@@ -128,7 +128,7 @@ fn mounts() {
 }
 
 #[test]
-fn attachments_of_pods() {
+fn parses_cni_cache_entries() {
     let json = r#"{"kind":"cniCacheV1","result":{"interfaces":[{"name":"pods"},
         {"name":"eth0","sandbox":"/var/run/netns/cni-1234"}]}}"#;
     assert_eq!(namespace_of_attachment(json), Some("/var/run/netns/cni-1234"));
@@ -140,7 +140,7 @@ fn attachments_of_pods() {
 }
 
 #[test]
-fn subjects_of_certificates() {
+fn certificates_have_the_expected_subjects() {
     let found = certificates::all(&layout());
     let subject = |name: &str| {
         let certificate = found.iter().find(|certificate| certificate.name == name);
@@ -158,7 +158,7 @@ fn subjects_of_certificates() {
 }
 
 #[test]
-fn every_blank_of_a_text_is_filled() {
+fn templates_have_no_placeholders_left() {
     let layout = layout();
     let node = Node(2);
     let texts = [
@@ -177,7 +177,7 @@ fn every_blank_of_a_text_is_filled() {
 }
 
 #[test]
-fn programs_of_nodes_run_in_their_networks() {
+fn node_programs_run_in_the_nodes_network_namespace() {
     let layout = layout();
     let kubelet = programs::kubelet(&layout, Node(2));
     assert_eq!(kubelet.name, "kubelet-node2");
@@ -189,7 +189,7 @@ fn programs_of_nodes_run_in_their_networks() {
 }
 
 #[test]
-fn a_control_plane_without_nodes_meets_no_cluster_of_nodes() {
+fn a_control_plane_without_nodes_shares_no_port_with_a_full_cluster() {
     let (with, without) = (layout(), Layout::without_nodes(Path::new("/alone")));
     let ports = |layout: &Layout| {
         let programs = [programs::etcd(layout), programs::api_server(layout)];
@@ -201,7 +201,7 @@ fn a_control_plane_without_nodes_meets_no_cluster_of_nodes() {
     };
     let met: Vec<String> =
         ports(&with).into_iter().filter(|port| ports(&without).contains(port)).collect();
-    assert!(met.is_empty(), "both listen at {met:?}");
+    assert!(met.is_empty(), "both listen on {met:?}");
     assert_eq!(without.api_server(), "https://127.0.0.1:16443");
     assert!(configs::kubeconfig(&without, "admin").contains("https://127.0.0.1:16443"));
     let controllers = programs::controller_manager(&without).arguments.join(" ");

@@ -26,7 +26,7 @@ pub(crate) fn start(layout: &Layout, installed: &Installed, began: Instant) -> a
     lay_out(layout, installed)?;
     make_certificates(layout)?;
     write_configs(layout)?;
-    say("certificates and configuration are written");
+    say("wrote the certificates and configuration");
     host::remember(layout)?;
     for class in [MEMORY_CLASS, LOCAL_CLASS] {
         let directory = layout.volumes(class, None).display().to_string();
@@ -34,14 +34,14 @@ pub(crate) fn start(layout: &Layout, installed: &Installed, began: Instant) -> a
     }
     network::lay(layout)?;
     cgroups::make(layout, &host::mounts()?)?;
-    say("the network is laid");
+    say("created the network");
     daemons::start(layout, &programs::etcd(layout))?;
     daemons::start(layout, &programs::api_server(layout))?;
     for node in &layout.machines() {
         daemons::start(layout, &programs::containerd(layout, *node))?;
     }
     load_image(layout, &installed.pause_image)?;
-    say("containerd runs on each node");
+    say("containerd is running on every node");
     wait_for_api_server(layout)?;
     say("the API server is ready");
     start_the_rest(layout)?;
@@ -49,11 +49,11 @@ pub(crate) fn start(layout: &Layout, installed: &Installed, began: Instant) -> a
     wait_for_nodes(layout)?;
     say("the nodes are ready");
     wait_for_services(layout)?;
-    say("the host reaches Services");
+    say("Services are reachable from the host");
     Ok(())
 }
 
-/// Starts a control plane alone: etcd, the API server, and the controllers that need no node.
+/// Starts only etcd, the API server, and the controllers that need no nodes.
 pub(crate) fn start_without_nodes(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
     lay_out(layout, installed)?;
     make_certificates(layout)?;
@@ -64,7 +64,7 @@ pub(crate) fn start_without_nodes(layout: &Layout, installed: &Installed) -> any
     wait_for_accounts(layout)
 }
 
-/// Brings an image to every node.
+/// Imports an image archive into every node's containerd.
 pub(crate) fn load_image(layout: &Layout, archive: &Path) -> anyhow::Result<()> {
     for node in &layout.machines() {
         let socket = layout.socket(*node).display().to_string();
@@ -72,7 +72,7 @@ pub(crate) fn load_image(layout: &Layout, archive: &Path) -> anyhow::Result<()> 
         wait::until("containerd", CONTAINERD_WITHIN, Some(&log), || {
             check_alive(layout)?;
             let answer = run("ctr", &["--address", &socket, "version"]);
-            Ok(Look::is(answer.is_ok(), "it does not answer"))
+            Ok(Look::is(answer.is_ok(), "no response"))
         })?;
         let archive = archive.display().to_string();
         run("ctr", &["--address", &socket, "-n", "k8s.io", "images", "import", &archive])?;
@@ -80,7 +80,7 @@ pub(crate) fn load_image(layout: &Layout, archive: &Path) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Asks the API server as the admin.
+/// Runs kubectl as the admin.
 pub(crate) fn kubectl(layout: &Layout, arguments: &[&str]) -> anyhow::Result<String> {
     let kubeconfig = layout.admin_kubeconfig().display().to_string();
     let mut all = vec!["--kubeconfig", &kubeconfig, "--request-timeout=5s"];
@@ -96,7 +96,7 @@ fn lay_out(layout: &Layout, installed: &Installed) -> anyhow::Result<()> {
     }
     for directory in directories {
         let path = layout.path(&directory);
-        fs::create_dir_all(&path).with_context(|| format!("cannot make {}", path.display()))?;
+        fs::create_dir_all(&path).with_context(|| format!("cannot create {}", path.display()))?;
     }
     symlink(&installed.programs, layout.path("bin")).context("cannot link the programs")
 }
@@ -143,7 +143,7 @@ fn start_the_rest(layout: &Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Waits until it is ready.
+/// Waits until the API server is ready.
 pub(crate) fn wait_for_api_server(layout: &Layout) -> anyhow::Result<()> {
     let log = log_of(layout, &programs::api_server(layout));
     wait::until("the API server", API_SERVER_WITHIN, Some(&log), || {
@@ -178,33 +178,33 @@ fn wait_for_nodes(layout: &Layout) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Pods need the service account.
+/// Waits for the default service account, without which pods cannot be created.
 fn wait_for_accounts(layout: &Layout) -> anyhow::Result<()> {
     let log = log_of(layout, &programs::controller_manager(layout));
     wait::until("the default service account", SERVICES_WITHIN, Some(&log), || {
         check_alive(layout)?;
         let found = kubectl(layout, &["get", "serviceaccount", "default"]);
-        Ok(Look::is(found.is_ok(), "there is none"))
+        Ok(Look::is(found.is_ok(), "not found"))
     })
 }
 
-/// That the host reaches Services shows that the proxies work.
+/// Waits until the host can reach a Service, which shows that kube-proxy works.
 fn wait_for_services(layout: &Layout) -> anyhow::Result<()> {
     wait_for_accounts(layout)?;
     let log = log_of(layout, &programs::host_proxy(layout));
     let address: SocketAddr = format!("{API_SERVICE_ADDRESS}:443").parse()?;
-    wait::until("the Service of the API server", SERVICES_WITHIN, Some(&log), || {
+    wait::until("the API server's Service", SERVICES_WITHIN, Some(&log), || {
         check_alive(layout)?;
         let answer = TcpStream::connect_timeout(&address, Duration::from_secs(1));
-        Ok(Look::is(answer.is_ok(), "the host does not reach it"))
+        Ok(Look::is(answer.is_ok(), "unreachable from the host"))
     })
 }
 
-/// An error, with its log, if one of the cluster's processes has ended.
+/// Fails, quoting its log, if any of the cluster's processes has exited.
 fn check_alive(layout: &Layout) -> anyhow::Result<()> {
     let records = daemons::records(layout);
     if let Some(record) = records.iter().find(|record| !daemons::is_alive(record)) {
-        bail!("{} has ended{}", record.name, stages::end_of_log(Some(&layout.log(&record.name))));
+        bail!("{} has exited{}", record.name, stages::end_of_log(Some(&layout.log(&record.name))));
     }
     Ok(())
 }

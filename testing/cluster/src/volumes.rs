@@ -1,6 +1,6 @@
-//! Shell. Makes a directory of this machine of every claim for a volume. The provisioner that
-//! Kubernetes has for this does not do: only root can write to its directories, and it knows
-//! neither `ReadWriteOncePod` nor volumes that grow.
+//! Shell. A volume provisioner that backs each PVC with a directory on this machine. The built-in
+//! hostPath provisioner is not enough: only root can write to its directories, and it supports
+//! neither `ReadWriteOncePod` nor volume expansion.
 
 use std::fs::{self, Permissions};
 use std::io::{BufRead, BufReader, ErrorKind};
@@ -15,31 +15,31 @@ use serde_json::{Value, json};
 use crate::layout::{LOCAL_CLASS, Layout, MEMORY_CLASS, Node};
 use crate::up::{apply, kubectl};
 
-/// Also in `templates/storage-class.yaml`.
+/// The default storage class. Must match `templates/storage-class.yaml`.
 const CLASS: &str = "standard";
-/// Set by the scheduler once it knows where a pod will run.
+/// The annotation that the scheduler sets on a PVC once it has chosen the pod's node.
 const NODE: &str = "/metadata/annotations/volume.kubernetes.io~1selected-node";
 /// The node to which a volume is bound.
 const BOUND_TO: &str =
     "/spec/nodeAffinity/required/nodeSelectorTerms/0/matchExpressions/0/values/0";
-/// By this the controllers of Kubernetes know that a volume is not theirs to delete.
+/// This annotation stops Kubernetes' own controllers from deleting the volume.
 const PROVISIONED_BY: &str = "pv.kubernetes.io/provisioned-by";
 const PROVISIONER: &str = "ringkv.test/host-path";
-/// Begins with what the API server knows. To be sure of the newest it needs a newer etcd; without
-/// one it may answer with errors for minutes.
+/// Starts the watch from the API server's cache. A consistent read needs a newer etcd, without
+/// which the API server may return errors for minutes.
 const WATCH: &str = "watch=true&resourceVersion=0";
 const BEFORE_NEXT_TRY: Duration = Duration::from_secs(1);
 
-/// Provides volumes until the process is killed.
+/// Provisions volumes until the process is killed.
 pub(crate) fn provide(layout: &Layout) -> anyhow::Result<()> {
     std::thread::scope(|scope| {
         scope.spawn(|| keep_watching(layout, "persistentvolumeclaims", provide_for));
         scope.spawn(|| keep_watching(layout, "persistentvolumes", reclaim));
     });
-    bail!("the watches have ended")
+    bail!("the watches have stopped")
 }
 
-/// Every watch begins with all that is there, so whatever failed is tried again by the next one.
+/// Restarts the watch forever. Each watch replays all existing objects, which retries failures.
 fn keep_watching(layout: &Layout, kind: &str, act: fn(&Layout, &Value) -> anyhow::Result<()>) {
     loop {
         if let Err(error) = watch(layout, kind, act) {
@@ -71,13 +71,13 @@ fn watch(
             _ => act(layout, &event["object"]),
         }
     });
-    // It may have ended by itself.
+    // kubectl may have exited already.
     let _ = child.kill();
     child.wait()?;
     result
 }
 
-/// Makes the volume of a claim, or grants what it asks for beyond what it has.
+/// Provisions a volume for a PVC, or expands a bound volume to the requested size.
 fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
     let (metadata, spec, has) = (&claim["metadata"], &claim["spec"], &claim["status"]["capacity"]);
     let class = spec["storageClassName"].as_str().unwrap_or_default();
@@ -110,7 +110,7 @@ fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
     let name = format!("pvc-{}", text(&metadata["uid"])?);
     let directory = layout.volumes(class, bound_to).join(&name);
     fs::create_dir_all(&directory)?;
-    // Pods need not run as root, and nobody changes the owner of such a directory for them.
+    // Pods may run as non-root, and the kubelet does not apply `fsGroup` to hostPath volumes.
     fs::set_permissions(&directory, Permissions::from_mode(0o777))?;
     let volume = json!({
         "apiVersion": "v1",
@@ -138,7 +138,7 @@ fn provide_for(layout: &Layout, claim: &Value) -> anyhow::Result<()> {
     apply(layout, &manifest)
 }
 
-/// Deletes a volume whose claim is gone.
+/// Deletes a volume whose PVC is gone.
 fn reclaim(layout: &Layout, volume: &Value) -> anyhow::Result<()> {
     let metadata = &volume["metadata"];
     if metadata["annotations"][PROVISIONED_BY] != PROVISIONER
@@ -169,5 +169,5 @@ fn remove(directory: &Path) -> anyhow::Result<()> {
 }
 
 fn text(value: &Value) -> anyhow::Result<&str> {
-    value.as_str().with_context(|| format!("{value} is no text"))
+    value.as_str().with_context(|| format!("{value} is not a string"))
 }

@@ -1,4 +1,4 @@
-//! Shell. Waits for conditions, each for a bounded time.
+//! Shell. Polls conditions with a timeout.
 
 use std::path::Path;
 use std::thread::sleep;
@@ -9,10 +9,10 @@ use stages::end_of_log;
 
 const BETWEEN_LOOKS: Duration = Duration::from_millis(100);
 
-/// What a look at a condition found.
+/// The result of one poll.
 pub(crate) enum Look<T> {
     Found(T),
-    /// And why not.
+    /// The condition does not hold yet, for the given reason.
     NotYet(String),
 }
 
@@ -22,8 +22,8 @@ impl Look<()> {
     }
 }
 
-/// Looks again and again until the condition holds. If it does not in time, the error shows why
-/// and the end of the log. An error of the look itself ends the wait.
+/// Polls until the condition holds. A timeout error includes the last reason and the tail of the
+/// log. An error from the poll itself aborts the wait.
 pub(crate) fn until<T>(
     what: &str,
     within: Duration,
@@ -37,7 +37,11 @@ pub(crate) fn until<T>(
             Look::NotYet(why) => why,
         };
         if began.elapsed() > within {
-            bail!("waited {} s in vain for {what}: {why}{}", within.as_secs(), end_of_log(log));
+            bail!(
+                "timed out after {} s waiting for {what}: {why}{}",
+                within.as_secs(),
+                end_of_log(log)
+            );
         }
         sleep(BETWEEN_LOOKS);
     }

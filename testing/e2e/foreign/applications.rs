@@ -1,4 +1,4 @@
-//! Shell. Applications and libraries of others, unchanged, as their users run them.
+//! Shell. Runs unmodified third-party applications and client libraries against ringkv.
 
 use std::process::Command;
 
@@ -6,7 +6,7 @@ use anyhow::{Context, ensure};
 
 use crate::{against_router, skipped};
 
-/// Where the tests of libraries are that Debian has.
+/// Environment variable for the directory of the tests whose libraries come from Debian.
 const DEBIAN: &str = "RINGKV_DEBIAN_APPLICATIONS";
 
 #[test]
@@ -39,7 +39,7 @@ fn php_applications() -> anyhow::Result<()> {
     run(DEBIAN, "/usr/bin/timeout 60 php applications.php")
 }
 
-/// Runs a command in the directory that the variable names, against the router of a cluster.
+/// Runs a command against a cluster's router, in the directory that `variable` names.
 fn run(variable: &str, command: &str) -> anyhow::Result<()> {
     let Some(directory) = skipped(variable)? else { return Ok(()) };
     let mut words = command.split(' ');

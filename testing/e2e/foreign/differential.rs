@@ -1,5 +1,5 @@
-//! Shell. The same random commands to ringkv and to Debian's redis-server: every answer is the
-//! same, byte by byte.
+//! Shell. Differential test: sends the same random commands to ringkv and to Debian's redis-server,
+//! and requires byte-identical replies.
 
 use std::env;
 use std::process::Stdio;
@@ -16,7 +16,7 @@ use tokio::process::{Child, Command};
 
 use crate::{REQUIRED, against_router, against_server};
 
-/// Commands through the router where nobody says how many; half as many to a single server.
+/// Default number of commands through the router. A single shard receives half as many.
 const COMMANDS: usize = 20_000;
 const SEED: u64 = 1;
 const READY_WITHIN: Duration = Duration::from_secs(30);
@@ -28,17 +28,17 @@ pub(crate) fn number(name: &str, otherwise: u64) -> anyhow::Result<u64> {
     }
 }
 
-/// A redis-server that keeps nothing, and ends with this.
+/// A redis-server without persistence, killed on drop.
 pub(crate) struct Redis {
     pub(crate) address: String,
-    /// What the comparison with it follows from.
+    /// The random seed of the comparison.
     pub(crate) seed: u64,
     _process: Child,
     _directory: TempDir,
 }
 
 impl Redis {
-    /// `None` where it is not installed, and need not be.
+    /// Starts redis-server. Returns `None` if it is not installed and the test may be skipped.
     pub(crate) async fn start() -> anyhow::Result<Option<Self>> {
         if !is_installed("redis-server", "redis-server", REQUIRED)? {
             return Ok(None);
@@ -50,14 +50,14 @@ impl Redis {
             .args(["--bind", "127.0.0.1", "--port", port, "--save", ""])
             .args(["--appendonly", "no", "--dir"])
             .arg(directory.path())
-            // Else Lua would order strings by the language of the machine.
+            // Otherwise Lua would compare strings in the machine's locale.
             .env("LC_ALL", "C")
             .stdin(Stdio::null())
             .stdout(Stdio::null())
             .kill_on_drop(true)
             .spawn()
             .context("cannot start redis-server")?;
-        let info = wait::until("redis-server answers", READY_WITHIN, async || {
+        let info = wait::until("redis-server responds", READY_WITHIN, async || {
             Client::connect(&address).await?.words("INFO server").await
         });
         let info = info.await?;
@@ -82,6 +82,6 @@ fn random_commands_through_the_router() -> anyhow::Result<()> {
 }
 
 #[test]
-fn random_commands_to_a_single_server() -> anyhow::Result<()> {
+fn random_commands_to_a_single_shard() -> anyhow::Result<()> {
     against_server(async |address| compare(address, 2).await)
 }

@@ -1,20 +1,19 @@
-//! Pure. Lists of the tests of others that fail, each under the reason why it may.
+//! Pure. Compares the results of a third-party test suite with a list of expected failures.
 //!
-//! A line that begins with `#` is a reason; the lines below it are names of tests.
+//! In the list, a line that starts with `#` gives a reason, and the lines below it name tests.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use anyhow::ensure;
 
-/// What came of each test by its name: whether it passed.
+/// Whether each test passed, by name.
 pub(crate) type Results = BTreeMap<String, bool>;
 
-/// Compares a list with what happened; the error says which lines to mend. `path` is how people
-/// find the list.
+/// Checks the results against the list. The error says which lines of the file at `path` to fix.
 pub(crate) fn check(path: &str, list: &str, results: &Results) -> anyhow::Result<()> {
     let passed = results.values().filter(|passed| **passed).count();
-    println!("    {passed} tests pass, {} do not", results.len() - passed);
+    println!("    {passed} tests passed, {} failed", results.len() - passed);
     let mut lines = BTreeMap::new();
     let mut has_reason = false;
     for (line, text) in (1..).zip(list.lines()) {
@@ -22,22 +21,22 @@ pub(crate) fn check(path: &str, list: &str, results: &Results) -> anyhow::Result
             "" => has_reason = false,
             reason if reason.starts_with('#') => has_reason = true,
             name => {
-                ensure!(has_reason, "{path}:{line}: no reason stands above it");
-                ensure!(lines.insert(name, line).is_none(), "{path}:{line}: twice in the list");
+                ensure!(has_reason, "{path}:{line}: no reason is given above this test");
+                ensure!(lines.insert(name, line).is_none(), "{path}:{line}: duplicate entry");
             }
         }
     }
     let mut report = String::new();
     for (name, _) in results.iter().filter(|(_, passed)| !**passed) {
         if lines.remove(name.as_str()).is_none() {
-            let _ = writeln!(report, "  fails, and should not: {name}");
+            let _ = writeln!(report, "  unexpected failure: {name}");
         }
     }
     for (name, line) in lines {
         let what = if results.contains_key(name) { "passes" } else { "did not run" };
         let _ = writeln!(report, "  {what}, so delete {path}:{line}: {name}");
     }
-    ensure!(report.is_empty(), "not as {path} says:\n{report}");
+    ensure!(report.is_empty(), "the results differ from {path}:\n{report}");
     Ok(())
 }
 
@@ -53,16 +52,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_expected_happens_and_nothing_else() {
+    fn reports_every_difference_from_the_list() {
         let as_listed = [("first", false), ("second one", false), ("third", false), ("more", true)];
         assert_eq!(said(LIST, &as_listed), "");
         let new = [&as_listed[..3], &[("more", false)]].concat();
-        assert!(said(LIST, &new).contains("fails, and should not: more"));
+        assert!(said(LIST, &new).contains("unexpected failure: more"));
         let mended = [&as_listed[..2], &[("third", true)]].concat();
         assert!(said(LIST, &mended).contains("passes, so delete list:6: third"));
         assert!(said(LIST, &as_listed[1..]).contains("did not run, so delete list:2: first"));
         assert!(said("first\n", &as_listed[..1]).contains("list:1: no reason"));
-        assert!(said("# Why.\nfirst\nfirst\n", &as_listed[..1]).contains("list:3: twice"));
+        assert!(said("# Why.\nfirst\nfirst\n", &as_listed[..1]).contains("list:3: duplicate"));
         assert!(said("# Why.\n\nfirst\n", &as_listed[..1]).contains("list:3: no reason"));
     }
 }

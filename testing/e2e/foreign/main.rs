@@ -1,4 +1,4 @@
-//! Shell. What others have written for Redis, against ringkv: see docs/testing.md.
+//! Shell. Runs third-party Redis test suites and applications against ringkv; see docs/testing.md.
 
 mod applications;
 mod differential;
@@ -13,21 +13,21 @@ use std::path::PathBuf;
 use e2e::cluster::{LocalCluster, Options};
 use e2e::scenario;
 
-/// Where it is set, nothing is skipped.
+/// If this environment variable is set, a test that would be skipped fails instead.
 const REQUIRED: &str = "RINGKV_REQUIRE_FOREIGN";
 
-/// The directory that a variable names. Says plainly that something is left out where it names
-/// none, or fails where nothing may be.
+/// Returns the directory that `variable` names. If it is unset, reports the test as skipped and
+/// returns `None`, or fails if skipping is not allowed.
 fn skipped(variable: &str) -> anyhow::Result<Option<PathBuf>> {
     if let Some(directory) = env::var_os(variable) {
         return Ok(Some(PathBuf::from(directory)));
     }
     anyhow::ensure!(env::var_os(REQUIRED).is_none(), "{variable} is not set");
-    println!("    skipped: {variable} is not set; `cargo xtask foreign` provides what it names");
+    println!("    skipped: {variable} is not set; run `cargo xtask foreign`");
     Ok(None)
 }
 
-/// Runs a test against the router of three servers.
+/// Runs a test against the router of a three-shard cluster.
 fn against_router(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
@@ -36,7 +36,7 @@ fn against_router(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow:
     })
 }
 
-/// Runs a test against a server that has the ring for itself.
+/// Runs a test directly against a single shard that owns the whole ring.
 fn against_server(test: impl AsyncFnOnce(&str) -> anyhow::Result<()>) -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(1)).await?;

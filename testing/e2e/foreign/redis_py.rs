@@ -1,4 +1,4 @@
-//! Shell. The tests of redis-py, the Redis client for Python, by that client.
+//! Shell. Runs the test suite of redis-py, the Python Redis client, against ringkv.
 
 use std::fs;
 use std::path::Path;
@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use crate::expected::{Results, check};
 use crate::{against_router, skipped};
 
-/// The files whose tests need one ordinary Redis.
+/// The test files that need only a standalone Redis server.
 const FILES: [&str; 5] = [
     "tests/test_commands.py",
     "tests/test_pipeline.py",
@@ -18,9 +18,9 @@ const FILES: [&str; 5] = [
     "tests/test_command_parser.py",
 ];
 const MARKS: &str = "not onlycluster and not redismod and not ssl and not experimental";
-/// How long one test may take.
+/// Timeout of each test.
 const TEST_SECONDS: &str = "30";
-/// The directory with the sources of redis-py and a virtual environment for them.
+/// Environment variable for the directory with redis-py's sources and virtual environment.
 const DIRECTORY: &str = "RINGKV_REDIS_PY";
 
 #[test]
@@ -49,7 +49,7 @@ fn suite(directory: &Path, address: &str) -> anyhow::Result<()> {
     check("testing/e2e/foreign/redis_py_failures.txt", list, &results)
 }
 
-/// Lines of an outcome and a name. What the suite skips by itself is not a result.
+/// Parses lines of the form `outcome name`, ignoring tests that the suite skipped.
 fn read(report: &str) -> Results {
     let lines = report.lines().filter_map(|line| line.split_once(' '));
     let results = lines.filter(|(outcome, _)| *outcome != "skipped");
@@ -57,7 +57,7 @@ fn read(report: &str) -> Results {
 }
 
 #[test]
-fn results_are_read_from_the_report() {
+fn parses_the_report() {
     let results = read("passed a.py::b\nfailed a.py::c[x y]\nskipped a.py::d\n");
     let expected = [("a.py::b".to_owned(), true), ("a.py::c[x y]".to_owned(), false)];
     assert_eq!(results, Results::from(expected));

@@ -1,4 +1,4 @@
-//! Shell. The test suite of Redis 7.0, in Tcl, against a server that runs already.
+//! Shell. Runs the Tcl test suite of Redis 7.0 against ringkv as an external server.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use crate::expected::{Results, check};
 use crate::{against_router, against_server, skipped};
 
-/// The units about what ringkv has.
+/// The test units that cover features ringkv implements.
 const UNITS: [&str; 15] = [
     "unit/type/string",
     "unit/type/incr",
@@ -27,9 +27,9 @@ const UNITS: [&str; 15] = [
     "unit/introspection",
     "unit/introspection-2",
 ];
-/// What would spoil a whole unit: a test that fails in a transaction and leaves it to the next one;
-/// tests that come twice, first with FUNCTION, which ringkv does not have; a script that takes as
-/// long as one may here; and settings of encodings, of which it has one.
+/// Patches (file, old text, new text) for problems that would fail a whole unit: a failed test
+/// leaves its transaction open for the next; script tests run first with FUNCTION, which ringkv
+/// lacks; one script reaches ringkv's time limit; and ringkv has no hash encodings to configure.
 const CHANGES: [(&str, &str, &str); 6] = [
     ("multi.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
     ("introspection-2.tcl", "\n    test {", "\n    catch {r discard}\n    test {"),
@@ -39,12 +39,12 @@ const CHANGES: [(&str, &str, &str); 6] = [
     ("type/hash.tcl", "config_set hash-max", "# config_set hash-max"),
 ];
 const TAGS: &str = "-needs:debug -needs:repl -slow";
-/// How long one unit may take.
+/// Timeout of each unit.
 const UNIT_SECONDS: &str = "300";
-/// What timeout ends with where it had to end the suite.
+/// The exit status of `timeout` when it had to stop the suite.
 const TIMED_OUT: i32 = 124;
 const SHIM: &str = include_str!("redis_tcl_shim.tcl");
-/// Where the sources of Redis are.
+/// Environment variable for the directory of the Redis sources.
 const SOURCES: &str = "RINGKV_REDIS_SOURCES";
 
 #[test]
@@ -54,9 +54,9 @@ fn redis_tcl_through_the_router() -> anyhow::Result<()> {
 }
 
 #[test]
-fn redis_tcl_to_a_single_server() -> anyhow::Result<()> {
+fn redis_tcl_to_a_single_shard() -> anyhow::Result<()> {
     let Some(sources) = skipped(SOURCES)? else { return Ok(()) };
-    // All keys live there, so it takes transactions that a router refuses.
+    // A single shard owns all keys, so it accepts transactions that a router refuses.
     against_server(async |address| suite(&sources, address, &["unit/multi"]))
 }
 
@@ -73,12 +73,12 @@ fn suite(sources: &Path, address: &str, left_out: &[&str]) -> anyhow::Result<()>
             .output()
             .context("cannot start tclsh; on Debian: apt-get install tcl")?;
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        // Its status says whether all tests passed, which they do not.
+        // Ignore other exit statuses, because some failures are expected.
         let before = results.len();
         read(unit, &text, &mut results);
         let has_ended = output.status.code() != Some(TIMED_OUT) && results.len() > before;
         let errors = String::from_utf8_lossy(&output.stderr);
-        ensure!(has_ended, "{unit} did not run to its end:\n{text}{errors}");
+        ensure!(has_ended, "{unit} did not finish:\n{text}{errors}");
     }
     let list = include_str!("redis_tcl_failures.txt");
     let ran = |line: &&str| !left_out.iter().any(|unit| line.starts_with(&format!("{unit}: ")));
@@ -86,7 +86,7 @@ fn suite(sources: &Path, address: &str, left_out: &[&str]) -> anyhow::Result<()>
     check("testing/e2e/foreign/redis_tcl_failures.txt", &list, &results)
 }
 
-/// The suite writes into its directory, and gets the shim.
+/// Copies the suite, which writes to its own directory, then adds the shim and the patches.
 fn copy(sources: &Path) -> anyhow::Result<tempfile::TempDir> {
     let directory = tempfile::Builder::new().prefix("ringkv-tcl-").tempdir()?;
     let tests = sources.join("tests");
@@ -103,8 +103,8 @@ fn copy(sources: &Path) -> anyhow::Result<tempfile::TempDir> {
     Ok(directory)
 }
 
-/// Reads lines such as `[ok]: name (5 ms)` and `[err]: name in tests/unit/x.tcl`, coloured. A name
-/// that comes several times has passed if it has passed each time.
+/// Parses coloured lines such as `[ok]: name (5 ms)` and `[err]: name in tests/unit/x.tcl`. A test
+/// that runs several times passes only if every run passes.
 fn read(unit: &str, text: &str, results: &mut Results) {
     for line in plain(text).lines() {
         let passed = line.starts_with("[ok]: ");
@@ -120,7 +120,7 @@ fn read(unit: &str, text: &str, results: &mut Results) {
     }
 }
 
-/// Without the colours.
+/// Strips ANSI colour codes.
 fn plain(text: &str) -> String {
     let (start, rest) = text.split_once('\u{1b}').unwrap_or((text, ""));
     let behind_colours = rest.split('\u{1b}').filter_map(|part| part.split_once('m'));
@@ -128,7 +128,7 @@ fn plain(text: &str) -> String {
 }
 
 #[test]
-fn results_are_read_from_what_the_suite_prints() {
+fn parses_the_suite_output() {
     let mut results = Results::new();
     let printed = "[\u{1b}[0;32mok\u{1b}[0m]: GET (a) (5 ms)\n\
                    [\u{1b}[0;31merr\u{1b}[0m]: SET in tests/unit/a.tcl\nwhy [err]: no\n\

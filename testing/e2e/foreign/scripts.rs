@@ -1,5 +1,5 @@
-//! Shell. The same random scripts to ringkv and to Debian's redis-server: their replies, and what
-//! they leave in their keys, are the same byte by byte.
+//! Shell. Differential test: sends the same random Lua scripts to ringkv and to Debian's
+//! redis-server, and requires byte-identical replies and resulting values.
 
 mod generate;
 
@@ -10,14 +10,14 @@ use e2e::resp::{Answer, Client, frame};
 use crate::differential::{Redis, number};
 use crate::{against_router, against_server};
 
-/// Scripts for each protocol, unless `--commands` says how many.
+/// Number of scripts per protocol version, unless `--commands` overrides it.
 const SCRIPTS: u64 = 1_000;
 /// A string, a hash, and a key that is missing at first.
 const KEYS: [&[u8]; 3] = [b"{t}string", b"{t}hash", b"{t}missing"];
-/// How many differences are reported.
+/// Maximum number of differences reported.
 const MAX_DIFFERENCES: usize = 10;
 
-/// Returns what the keys hold. It also undoes changes of cjson's settings, which Redis keeps.
+/// Returns the keys' values. Also resets cjson's settings, which Redis keeps between scripts.
 const INSPECT: &str = "cjson.encode_sparse_array(false, 2, 10) cjson.encode_number_precision(14) \
     cjson.encode_max_depth(1000) cjson.decode_max_depth(1000) cjson.encode_keep_buffer(true) \
     cjson.encode_invalid_numbers(false) cjson.decode_invalid_numbers(true) \
@@ -32,7 +32,8 @@ fn eval(script: &str) -> Vec<u8> {
     frame(&[&start[..], &KEYS, &[b"7", b"\xff\0x", b"1.5"]].concat())
 }
 
-/// The replies as they came, except that ringkv replaces bytes of an error that are not UTF-8.
+/// Renders replies for comparison. Errors are decoded lossily, because ringkv replaces invalid
+/// UTF-8 in them.
 fn comparable(replies: &[(Answer, Vec<u8>)]) -> String {
     fn has_error(answer: &Answer) -> bool {
         matches!(answer, Answer::Error(_)) || answer.items().iter().any(has_error)
@@ -74,7 +75,7 @@ async fn compare(ours: &str) -> anyhow::Result<()> {
     let seed = redis.seed;
     ensure!(
         differences.is_empty(),
-        "scripts of seed {seed} differ:\n\n{}",
+        "replies differ with seed {seed}:\n\n{}",
         differences.join("\n\n")
     );
     Ok(())
@@ -86,6 +87,6 @@ fn random_scripts_through_the_router() -> anyhow::Result<()> {
 }
 
 #[test]
-fn random_scripts_to_a_single_server() -> anyhow::Result<()> {
+fn random_scripts_to_a_single_shard() -> anyhow::Result<()> {
     against_server(compare)
 }

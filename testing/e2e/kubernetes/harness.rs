@@ -1,5 +1,5 @@
-//! Shell. What the scenarios share: kubectl and helm as a user runs them, and a KvCluster under
-//! test.
+//! Shell. The scenarios' shared harness: wrappers for kubectl and Helm, the KvCluster under test,
+//! load, and fault injection.
 
 pub(crate) mod applications;
 pub(crate) mod cluster;

@@ -1,5 +1,5 @@
-//! Shell. The end-to-end tests on a real Kubernetes, one module a scenario. They drive kubectl and
-//! helm as a user does, and share no code with the operator.
+//! Shell. End-to-end tests on a real Kubernetes cluster. They drive kubectl and Helm as a user
+//! would, and share no code with the operator.
 
 mod harness;
 mod scenarios;

@@ -1,4 +1,4 @@
-//! Shell. The scenarios, one module each, and the specification that most of them begin with.
+//! Shell. The scenarios, grouped by topic, and the specs that most of them start from.
 
 mod affinity;
 mod autoscaler;
@@ -25,12 +25,12 @@ mod walkthrough;
 
 use serde_json::{Value, json};
 
-/// A small cluster of so many servers.
+/// Returns the spec of a small cluster with `replicas` storage pods.
 fn small(replicas: usize) -> Value {
     json!({ "replicas": replicas, "storage": { "size": "256Mi" } })
 }
 
-/// The same, whose servers stream so slowly that a change is sure to be met half-way.
+/// Like [`small`], but throttles handoffs so that a scenario can interrupt a rebalance.
 fn slow(replicas: usize, bytes_per_second: u32) -> Value {
     let mut spec = small(replicas);
     spec["rebalance"] = json!({ "maxBytesPerSecond": bytes_per_second });

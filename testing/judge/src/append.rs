@@ -1,52 +1,50 @@
-//! Pure. Judges the history of one list to which clients append tokens, each of them once: is no
-//! token lost, doubled or at another place than it was, and is there an order of all operations in
-//! which each took place between its call and its answer?
+//! Pure. Checks that the history of an append-only list of unique tokens is linearizable: no token
+//! is lost, duplicated or moved, and every operation takes effect between its call and its reply.
 //!
-//! An append that was acknowledged says how long the list was then, so its place is known, and so
-//! is that of a read; hence the order is known, and n log n steps decide (as Elle does it for
-//! transactions, "Elle: Inferring Isolation Anomalies from Experimental Observations", 2020).
+//! An acknowledged append returns the new length, which fixes its position, and a read fixes its
+//! own. The order is therefore known, and the check takes O(n log n). Elle does the same for
+//! transactions ("Elle: Inferring Isolation Anomalies from Experimental Observations", 2020).
 //!
-//! A counter that is only incremented is such a list, too, of which nobody reads more than the
-//! length.
+//! A counter that is only incremented is modelled as a list of which only the length is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::operation;
 
-/// What is appended. No two appends have the same one.
+/// An appended value, unique to one append.
 pub type Token = u32;
 
-/// What a client did and what came of it.
+/// An operation on the list.
 pub type Operation = operation::Operation<Action>;
 
-/// What an operation was, and how it ended.
+/// An operation and its outcome.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// An append that was acknowledged, with the number of tokens after it.
+    /// An acknowledged append, with the resulting length of the list.
     Appended(Token, u64),
-    /// An append of which nobody knows whether it was applied.
+    /// An append that may or may not have been applied.
     Uncertain(Token),
-    /// An append that was refused with the promise that it was not applied.
+    /// An append that was refused, and so must not have been applied.
     Refused(Token),
-    /// A read and what it returned.
+    /// A read, with the tokens it returned.
     Read(Vec<Token>),
-    /// A read of the length alone.
+    /// A read of the length only.
     Length(u64),
 }
 
-/// An operation of which it is known how many tokens there were then.
+/// An operation whose position in the list is known.
 struct Step<'a> {
     place: u64,
     is_read: bool,
-    /// When it was over for certain.
+    /// The time by which the operation had certainly taken effect.
     answered: u64,
     operation: &'a Operation,
 }
 
-/// Judges the operations of one list, given in any order.
+/// Checks the operations on one list, given in any order.
 ///
 /// # Errors
-/// Why they cannot be.
+/// Describes the violation if the history is not linearizable.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let list = longest_read(operations)?;
     let places = places(operations, list)?;
@@ -74,14 +72,14 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     require_appended(&steps, &uncertain)
 }
 
-/// Requires that nothing was over before the call of what comes earlier.
+/// Checks real-time order: no operation completes before an earlier one in the list is called.
 fn require_order(steps: &[Step<'_>]) -> Result<(), String> {
     let mut latest: Option<&Operation> = None;
     for Step { answered, operation, .. } in steps {
         match latest {
             Some(earlier) if *answered < earlier.called => {
                 return Err(format!(
-                    "{operation:?} was over before {earlier:?} began, and shows more"
+                    "{operation:?} completed before {earlier:?} started, but comes later"
                 ));
             }
             Some(earlier) if operation.called <= earlier.called => {}
@@ -91,10 +89,10 @@ fn require_order(steps: &[Step<'_>]) -> Result<(), String> {
     Ok(())
 }
 
-/// Requires that every place was filled once: by the append of which it is known, or else by one
-/// whose outcome nobody knows, the earliest call for the lowest place.
+/// Checks that each position was filled exactly once, by a known append or else by an uncertain
+/// one. Uncertain appends fill the gaps in the order of their calls.
 fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), String> {
-    // By place: when it, or a later one, had been seen at the latest.
+    // For each position, the earliest time by which it or a later one had been observed.
     let mut seen_by = BTreeMap::new();
     let mut earliest = u64::MAX;
     for step in steps.iter().rev() {
@@ -106,14 +104,14 @@ fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), S
     for step in steps {
         let seen = seen_by.get(&step.place).copied().unwrap_or(u64::MAX);
         if !step.is_read && step.place <= filled {
-            return Err(format!("two appends made number {}", step.place));
+            return Err(format!("two appends returned position {}", step.place));
         }
         let missing_to = if step.is_read { step.place } else { step.place - 1 };
         while filled < missing_to {
             filled += 1;
             if spare.next().is_none_or(|called| *called > seen) {
                 return Err(format!(
-                    "number {filled} was there at {seen}, and nobody can have appended it"
+                    "position {filled} existed at {seen}, but no append can have filled it"
                 ));
             }
         }
@@ -122,7 +120,7 @@ fn require_appended(steps: &[Step<'_>], uncertain_calls: &[u64]) -> Result<(), S
     Ok(())
 }
 
-/// The longest read, of which every other one must be a beginning.
+/// Returns the longest read, and checks that every other read is a prefix of it.
 fn longest_read(operations: &[Operation]) -> Result<&[Token], String> {
     let reads = operations.iter().filter_map(|operation| match &operation.action {
         Action::Read(tokens) => Some(tokens.as_slice()),
@@ -130,21 +128,21 @@ fn longest_read(operations: &[Operation]) -> Result<&[Token], String> {
     });
     let list = reads.clone().max_by_key(|tokens| tokens.len()).unwrap_or_default();
     match reads.into_iter().find(|read| !list.starts_with(read)) {
-        Some(read) => Err(format!("{read:08x?} was read, and {list:08x?}")),
+        Some(read) => Err(format!("read {read:08x?} is not a prefix of read {list:08x?}")),
         None => Ok(list),
     }
 }
 
-/// Where each token of the list stands, from 1. Fails where it should not stand there.
+/// Returns each token's 1-based position. Fails if the list contradicts the appends.
 fn places(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u64>, String> {
     let mut places = BTreeMap::new();
     for (token, place) in list.iter().zip(1..) {
         if places.insert(*token, place).is_some() {
-            return Err(format!("{token:08x} is there twice"));
+            return Err(format!("{token:08x} appears twice"));
         }
     }
     let mut known = BTreeSet::new();
-    // What was acknowledged behind the longest read.
+    // Appends acknowledged at positions past the end of the longest read.
     let mut beyond: BTreeMap<u64, Token> = BTreeMap::new();
     for operation in operations {
         match operation.action {
@@ -158,19 +156,19 @@ fn places(operations: &[Operation], list: &[Token]) -> Result<BTreeMap<Token, u6
                 };
                 if found != Some(token) {
                     return Err(format!(
-                        "{token:08x} was acknowledged as number {place}; there is {found:08x?}"
+                        "{token:08x} was acknowledged at position {place}, which holds {found:08x?}"
                     ));
                 }
             }
             Action::Uncertain(token) => drop(known.insert(token)),
             Action::Refused(token) if places.contains_key(&token) => {
-                return Err(format!("the append of {token:08x} had been refused"));
+                return Err(format!("{token:08x} was read although its append was refused"));
             }
             Action::Refused(_) | Action::Read(_) | Action::Length(_) => {}
         }
     }
     match list.iter().find(|token| !known.contains(token)) {
-        Some(token) => Err(format!("nobody has appended {token:08x}")),
+        Some(token) => Err(format!("{token:08x} was read but never appended")),
         None => Ok(places),
     }
 }

@@ -1,8 +1,8 @@
-//! Pure. An error that a client saw, and of what kind it was.
+//! Pure. Errors observed by test clients, and their classification.
 
 use serde::{Deserialize, Serialize};
 
-/// What went wrong, as far as a client can tell.
+/// The kind of an error, from the client's point of view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum ErrorKind {
@@ -14,14 +14,14 @@ pub enum ErrorKind {
     DiskFull,
     /// `-ERR outcome unknown`: a write that may or may not have been applied.
     OutcomeUnknown,
-    /// Another answer than the one that was asked for.
+    /// Any other unexpected reply.
     Answer,
-    /// The connection broke, could not be made, or brought no answer in time.
+    /// The connection failed, broke or timed out.
     Connection,
 }
 
 impl ErrorKind {
-    /// The kind of an error that a server answered with.
+    /// Classifies an error reply by its prefix.
     #[must_use]
     pub fn of_answer(text: &str) -> Self {
         let beginnings = [
@@ -34,25 +34,25 @@ impl ErrorKind {
         found.map_or(Self::Answer, |(_, kind)| *kind)
     }
 
-    /// Whether it promises that nothing was applied.
+    /// Whether the error guarantees that the command was not applied.
     #[must_use]
     pub const fn is_refusal(self) -> bool {
         matches!(self, Self::TryAgain | Self::Loading | Self::DiskFull)
     }
 }
 
-/// An error, with the times of the operation that met it, in milliseconds since 1970.
+/// An error that a client observed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClientError {
-    /// What kind.
+    /// The kind of error.
     pub kind: ErrorKind,
-    /// The names of the keys that it was about; none where there was no connection.
+    /// The keys involved; empty if the client could not connect.
     pub keys: Vec<String>,
-    /// When the operation was called.
+    /// When the operation was called, in Unix milliseconds.
     pub called_ms: u64,
-    /// When the error was there.
+    /// When the error arrived, in Unix milliseconds.
     pub answered_ms: u64,
-    /// What was done and what came of it.
+    /// A description of the operation and its result.
     pub text: String,
 }
 
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn kinds_follow_from_the_beginning_of_the_answer() {
+    fn errors_are_classified_by_prefix() {
         assert_eq!(ErrorKind::of_answer("TRYAGAIN kv-1 is down"), ErrorKind::TryAgain);
         assert_eq!(ErrorKind::of_answer("ERR unknown command"), ErrorKind::Answer);
         assert!(ErrorKind::of_answer("ERR disk full").is_refusal());

@@ -1,20 +1,21 @@
-//! Pure. Histories of commands on several keys: RENAME without hash tags, and scripts and
-//! transactions on two keys that share one. All clients work on one group of four keys until it has
-//! had enough commands, and each group's history must be linearizable as a whole.
+//! Pure. Generates and checks histories of multi-key commands: RENAME without hash tags, and
+//! scripts and transactions on two keys that share a tag. All clients work on one group of four
+//! keys until it has received enough commands. Each group's history must be linearizable as a
+//! whole.
 //!
-//! The judge searches for an order of the commands, and remembers the states that it has visited.
-//! That is exponential in the worst case, so groups are short.
+//! The checker searches for a valid order and memoizes visited states. The search is exponential in
+//! the worst case, so each group's history is kept short.
 
 use std::collections::HashSet;
 
 use crate::client_error::ErrorKind;
 use crate::random::Random;
 
-/// The keys of a group. The first two share a hash tag.
+/// Keys per group. The first two share a hash tag.
 const KEYS: usize = 4;
-/// The commands of a group, without the last reads.
+/// Commands per group, not counting the final reads.
 const MAX_COMMANDS: usize = 40;
-/// A group ends early after so many commands without an answer; each doubles the search.
+/// A group is closed early after this many unknown outcomes, as each one doubles the search.
 const MAX_UNKNOWN: usize = 4;
 
 const SWAP: &str = "local a, b = unpack(redis.call('MGET', KEYS[1], KEYS[2])) \
@@ -22,24 +23,24 @@ const SWAP: &str = "local a, b = unpack(redis.call('MGET', KEYS[1], KEYS[2])) \
     if b then redis.call('SET', KEYS[1], b) end \
     if a then redis.call('SET', KEYS[2], a) end return {a, b}";
 
-/// The values of the keys. Every write has a value of its own.
+/// The values of a group's keys. Every write uses a unique value.
 type State = [Option<u64>; KEYS];
 
-/// What a client does; numbers of type `usize` are places of keys.
+/// A client command. The `usize` fields are key indexes within the group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Command {
     Get(usize),
     Set(usize, u64),
     Take(usize),
     Rename(usize, usize),
-    /// A script exchanges the first two keys.
+    /// A script that swaps the first two keys.
     Swap,
-    /// A transaction sets the first two keys.
+    /// A transaction that sets the first two keys.
     SetBoth(u64, u64),
 }
 
 impl Command {
-    /// Carries it out as one Redis would, and returns the answer.
+    /// Applies the command as a single Redis server would, and returns the reply.
     fn apply(self, state: &mut State) -> String {
         let text = |value: Option<u64>| value.map_or("(nil)".to_owned(), |value| value.to_string());
         let both = format!("[{} {}]", text(state[0]), text(state[1]));
@@ -61,7 +62,7 @@ impl Command {
 pub struct Call {
     group: usize,
     place: usize,
-    /// What to send, one after the other. The answer to the last one counts.
+    /// The requests to send, in order. Only the reply to the last one is recorded.
     pub requests: Vec<Vec<String>>,
 }
 
@@ -75,23 +76,22 @@ struct Operation {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// It may take effect at any later time, or never.
+    /// The command may take effect at any later time, or never.
     Unknown,
-    /// It must have no effect.
+    /// The command must have no effect.
     Refused,
     Answer(String),
 }
 
-/// The commands of all clients. Its methods must be called in the order of real time.
+/// The history of all clients. Methods must be called in real-time order.
 #[derive(Debug, Default)]
 pub struct KeyGroups {
-    /// Grows with each call and each answer.
+    /// A logical clock that advances with each call and each reply.
     time: u64,
     groups: Vec<Vec<Operation>>,
 }
 
 impl KeyGroups {
-    /// The names of a group's keys.
     fn names(group: usize) -> [String; KEYS] {
         [
             format!("{{g{group}}}a"),
@@ -101,7 +101,7 @@ impl KeyGroups {
         ]
     }
 
-    /// Chooses the next command of a client.
+    /// Chooses a client's next command and records its call.
     pub fn call(&mut self, random: &mut Random) -> Call {
         let is_over = |group: &Vec<Operation>| {
             let is_unknown = |operation: &&Operation| operation.outcome == Outcome::Unknown;
@@ -125,13 +125,13 @@ impl KeyGroups {
         self.begin(self.groups.len() - 1, command)
     }
 
-    /// The number of keys that were used; see [`Self::last_read`].
+    /// Returns the number of keys used so far, which bounds the index of [`Self::last_read`].
     #[must_use]
     pub fn n_keys(&self) -> usize {
         self.groups.len() * KEYS
     }
 
-    /// A read of the key with this number, for the end of the history.
+    /// Starts the final read of the key with index `key`.
     pub fn last_read(&mut self, key: usize) -> Call {
         self.begin(key / KEYS, Command::Get(key % KEYS))
     }
@@ -160,15 +160,15 @@ impl KeyGroups {
         Call { group, place: self.groups[group].len() - 1, requests }
     }
 
-    /// Notes the answer, or that the connection broke. An answer is written as `OK`, `7`, `(nil)`,
-    /// `[7 (nil)]` or `-ERR why`. Returns whether it says what the command found.
+    /// Records a reply, or `None` if the connection broke. Replies are formatted as `OK`, `7`,
+    /// `(nil)`, `[7 (nil)]` or `-ERR message`. Returns whether the command is known to have run.
     pub fn answer(&mut self, call: &Call, answer: Option<&str>) -> bool {
         self.time += 1;
         let error = answer.and_then(|answer| answer.strip_prefix('-'));
         let outcome = match (answer, error.map(ErrorKind::of_answer)) {
             (None, _) | (_, Some(ErrorKind::OutcomeUnknown)) => Outcome::Unknown,
             (_, Some(kind)) if kind.is_refusal() => Outcome::Refused,
-            // While a cluster is still getting hash tags.
+            // Returned until a cluster has finished enabling hash tags.
             _ if error.is_some_and(|error| error.starts_with("CROSSSLOT")) => Outcome::Refused,
             (Some(answer), _) => Outcome::Answer(answer.to_owned()),
         };
@@ -177,10 +177,10 @@ impl KeyGroups {
         matches!(operation.outcome, Outcome::Answer(_))
     }
 
-    /// Judges every group of which no key is `lost`.
+    /// Checks every group, except those with a key for which `is_lost` returns true.
     ///
     /// # Errors
-    /// The history of a group that has no order.
+    /// Returns the history of the first group that is not linearizable.
     pub fn check(&self, is_lost: impl Fn(&str) -> bool) -> Result<(), String> {
         for (group, operations) in self.groups.iter().enumerate() {
             let matters = |operation: &&Operation| match operation.outcome {
@@ -205,7 +205,7 @@ impl KeyGroups {
     }
 }
 
-/// Whether the operations at the places `rest` can follow on this state.
+/// Whether the operations at the indexes in `rest` can be linearized starting from `state`.
 fn has_order(
     operations: &[&Operation],
     rest: &[usize],
@@ -231,7 +231,7 @@ fn has_order(
 mod tests {
     use super::*;
 
-    /// Judges commands of one group. Those in one slice overlap; `?` is a lost answer.
+    /// Checks one group's history. Commands in the same slice overlap; `?` is a lost reply.
     fn is_linearizable(rounds: &[&[(Command, &str)]]) -> bool {
         let mut history = KeyGroups::default();
         history.groups.push(Vec::new());
@@ -257,7 +257,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failed_rename_has_happened_whole_or_not_at_all() {
+    fn a_failed_rename_is_atomic() {
         use Command::{Get, Rename, Set};
         let after = |answer, old, new| {
             let before = [(Set(2, 7), "OK"), (Set(3, 8), "OK")];
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn half_a_transaction_is_noticed() {
+    fn a_partially_applied_transaction_is_rejected() {
         use Command::{SetBoth, Swap};
         let seen = |both| is_linearizable(&[&[(SetBoth(1, 2), "?")], &[(Swap, both)]]);
         assert!(seen("[1 2]") && seen("[(nil) (nil)]") && !seen("[1 (nil)]"));

@@ -1,5 +1,5 @@
-//! Pure. What the simulation and the end-to-end tests judge histories by, and the choices of both,
-//! which follow from a seed.
+//! Pure. Linearizability checkers and a seeded random number generator, shared by the simulation
+//! and the end-to-end tests.
 
 pub mod append;
 pub mod client_error;
@@ -8,6 +8,6 @@ pub mod operation;
 pub mod random;
 pub mod register;
 
-/// INCR as a script, in two steps between which nobody may come.
+/// INCR as a Lua script. It reads and then writes, so it is correct only if scripts are atomic.
 pub const INCR: &str = "local next = (redis.call('GET', KEYS[1]) or 0) + 1 \
     redis.call('SET', KEYS[1], next) return next";

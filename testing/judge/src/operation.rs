@@ -1,18 +1,18 @@
-//! Pure. Operations of clients, with their times.
+//! Pure. Timed client operations, from which histories are built.
 
-/// What a client did and what came of it.
+/// A client operation with its call and reply times.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Operation<A> {
-    /// What it was.
+    /// The operation and its outcome.
     pub action: A,
-    /// When it was called, in nanoseconds on a clock that all clients share; above 0.
+    /// Call time, in nanoseconds on a clock that all clients share. Must be greater than 0.
     pub called: u64,
-    /// When the answer was there; [`u64::MAX`] where none came.
+    /// Reply time, or [`u64::MAX`] if no reply arrived.
     pub answered: u64,
 }
 
-/// Whether some order of the operations explains them all: tries every one. `apply` gives what an
-/// operation makes of the state before it, where it fits that.
+/// Whether the operations are linearizable, by exhaustive search. `apply` returns the state after
+/// an operation, or `None` if the operation's result contradicts the state before it.
 pub fn has_an_order<A: Clone, S>(
     operations: &[Operation<A>],
     state: &S,

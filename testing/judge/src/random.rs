@@ -1,17 +1,17 @@
-//! Pure. Choices that can be made again.
+//! Pure. A deterministic random number generator, for reproducible tests.
 
-/// Numbers that look random and are the same for the same seed (xorshift64*).
+/// A seeded pseudo-random number generator (xorshift64*).
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
 impl Random {
-    /// Begins with a seed.
+    /// Creates a generator from a seed.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
-    /// The next number.
+    /// Returns the next number.
     #[allow(clippy::should_implement_trait)]
     pub fn next(&mut self) -> u64 {
         self.0 ^= self.0 >> 12;
@@ -20,13 +20,13 @@ impl Random {
         self.0.wrapping_mul(0x2545_f491_4f6c_dd1d)
     }
 
-    /// The next number below a limit.
+    /// Returns a number in `0..limit`, or 0 if `limit` is 0.
     #[allow(clippy::cast_possible_truncation)]
     pub fn below(&mut self, limit: u32) -> u32 {
         (self.next() >> 32) as u32 % limit.max(1)
     }
 
-    /// So many bytes, which do not compress.
+    /// Returns `length` incompressible bytes.
     pub fn bytes(&mut self, length: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(length + 8);
         while bytes.len() < length {
@@ -36,12 +36,12 @@ impl Random {
         bytes
     }
 
-    /// Whether something happens that happens once in so many times.
+    /// Returns true with probability `1 / times`.
     pub fn once_in(&mut self, times: u32) -> bool {
         self.below(times) == 0
     }
 
-    /// One of several, of which there are some.
+    /// Picks one element. Panics if the slice is empty.
     pub fn one_of<'a, T>(&mut self, several: &'a [T]) -> &'a T {
         &several[self.below(u32::try_from(several.len()).unwrap_or(u32::MAX)) as usize]
     }

@@ -1,35 +1,34 @@
-//! Pure. Judges the history of one register (the value of one key): is there an order of all
-//! operations, in which each took place between its call and its answer and every read returns
-//! the value of the latest write?
+//! Pure. Checks that the history of one register (the value of one key) is linearizable: every
+//! operation takes effect between its call and its reply, and every read returns the latest write.
 //!
-//! Every write has a value of its own, so it is known which write a read saw, and the question is
-//! decided in n log n (Gibbons and Korach, "Testing Shared Memories", 1997): a write and the reads
-//! that saw it must be adjacent in the order. So of two such groups X and Y it is impossible that
-//! an operation of X ends before one of Y begins and also one of Y ends before one of X begins.
+//! Written values are unique, so each read identifies its write and the check takes O(n log n)
+//! (Gibbons and Korach, "Testing Shared Memories", 1997). A write and its reads form a group that
+//! must be contiguous in the order. Two groups therefore conflict if each has an operation that
+//! completes before an operation of the other is called.
 
 use std::collections::BTreeMap;
 
 use crate::operation;
 
-/// A value. [`NIL`] is the absence of a key; every write has another one.
+/// A register value. Each write uses a unique value other than [`NIL`].
 pub type Value = u64;
 
-/// The value before the first write.
+/// The value before the first write, which stands for a missing key.
 pub const NIL: Value = 0;
 
-/// What a client did and what came of it; it was called after 0, the time of [`NIL`].
+/// An operation on the register. It must be called after time 0, when [`NIL`] is written.
 pub type Operation = operation::Operation<Action>;
 
-/// What an operation was, and how it ended.
+/// An operation and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// A write that was acknowledged.
+    /// An acknowledged write.
     Write(Value),
-    /// A write of which nobody knows whether it was applied, such as when the connection broke.
+    /// A write that may or may not have been applied, for example because the connection broke.
     Uncertain(Value),
-    /// A write that was refused with the promise that it was not applied.
+    /// A write that was refused, and so must not have been applied.
     Refused(Value),
-    /// A read and what it returned.
+    /// A read, with the value it returned.
     Read(Value),
 }
 
@@ -37,16 +36,16 @@ pub enum Action {
 #[derive(Clone, Copy)]
 struct Group {
     value: Value,
-    /// When the first of its operations had been answered.
+    /// The earliest reply time among the group's operations.
     there: u64,
-    /// When the last of its operations was called.
+    /// The latest call time among the group's operations.
     seen: u64,
 }
 
-/// Judges the operations of one key, given in any order.
+/// Checks the operations on one key, given in any order.
 ///
 /// # Errors
-/// Why they cannot be.
+/// Describes the violation if the history is not linearizable.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let groups = group(operations)?;
     let (mut forward, backward): (Vec<_>, Vec<_>) =
@@ -60,7 +59,8 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         }
     }
     for group in &backward {
-        // The forward groups are disjoint by now: only the last that began before can contain it.
+        // The forward groups are disjoint, so only the last one that starts earlier can contain
+        // this group.
         let before = forward.partition_point(|other| other.there < group.seen);
         if let Some(around) = before.checked_sub(1).and_then(|index| forward.get(index))
             && group.there < around.seen
@@ -71,11 +71,10 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
     Ok(())
 }
 
-/// The latest operation with the first value began after the second value was there, and the other
-/// way round.
+/// Describes two groups that would each have to precede the other.
 fn contradiction(first: &Group, second: &Group) -> String {
     format!(
-        "value {:x} was seen by an operation called at {}, although {:x} had been there at {}",
+        "value {:x} was seen by an operation called at {}, although {:x} had been written by {}",
         first.value, first.seen, second.value, second.there
     )
 }
@@ -102,7 +101,7 @@ fn group(operations: &[Operation]) -> Result<Vec<Group>, String> {
             return Err(format!("a read of a refused write: {operation:?}"));
         }
         let Some((group, written)) = groups.get_mut(&value) else {
-            return Err(format!("a read of what nobody wrote: {operation:?}"));
+            return Err(format!("a read of a value that was never written: {operation:?}"));
         };
         if operation.answered < *written {
             return Err(format!("a read before its write: {operation:?}"));

@@ -1,25 +1,25 @@
-//! Shell. The builds that tests run. Cargo builds a crate again for each profile and for each
-//! set of features, so every command for a build selects the same packages.
+//! Shell. The builds that tests run against. Cargo rebuilds a crate for each profile and feature
+//! set, so all commands for one build select the same packages.
 
 use std::path::PathBuf;
 use std::process::Command;
 
 use crate::{Options, cargo, release};
 
-/// A build of the product and of the programs that test it.
+/// A build of the product and its test programs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Build {
-    /// That of the unit tests: the whole workspace, not optimized, with the planted bugs.
+    /// The unit test build: the whole workspace, unoptimized, with the planted bugs compiled in.
     Test,
-    /// The same test programs, and a `ringkv` of the profile `quick`. Under load and faults an
-    /// unoptimized one misses its own deadlines, and holds elections that no fault explains.
+    /// The same test programs, with `ringkv` built in the `quick` profile. Under load and faults,
+    /// an unoptimized binary misses its deadlines and holds spurious elections.
     Quick,
-    /// Optimized and static; see [`release`].
+    /// Optimized and statically linked; see [`release`].
     Release,
 }
 
 impl Build {
-    /// Where this build puts a program.
+    /// Returns the path of a program in this build.
     #[must_use]
     pub fn program(self, name: &str) -> PathBuf {
         match self {
@@ -29,7 +29,8 @@ impl Build {
         }
     }
 
-    /// `cargo test` for the targets that `which` selects; arguments for the tests may follow.
+    /// Returns a `cargo test` command for the targets that `which` selects. The caller may append
+    /// arguments for the tests.
     #[must_use]
     pub fn tests(self, options: Options, which: &[&str]) -> Command {
         let mut command = cargo(options, "test");

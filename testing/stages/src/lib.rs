@@ -1,4 +1,5 @@
-//! Shell. What the tasks of this repository are made of: stages, builds, and packages of Debian.
+//! Shell. Building blocks for this repository's xtask commands: timed stages, builds, and Debian
+//! packages.
 
 mod build;
 pub mod packages;
@@ -12,27 +13,27 @@ use std::process::Command;
 pub use build::Build;
 pub use report::{Beside, Report, end_of_log};
 
-/// How variables begin that cargo sets for a package that it runs.
+/// Prefixes of the environment variables that Cargo sets for the package it runs.
 const OF_PACKAGE: [&str; 2] = ["CARGO_PKG_", "CARGO_MANIFEST_"];
 
-/// What to run.
+/// Options of a test run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Options {
     /// Run the lints instead of the end-to-end tests.
     pub quick: bool,
-    /// Install no system package.
+    /// Do not install system packages.
     pub no_install: bool,
-    /// As in continuous integration: more stages, a locked lockfile, and no skipped test.
+    /// Run as in CI: with more stages and `--locked`, and fail instead of skipping tests.
     pub ci: bool,
-    /// Every test at its full size, on the release build.
+    /// Run every test at full size, on the release build.
     pub full: bool,
 }
 
 impl Options {
-    /// Reads the flags after the task's name.
+    /// Parses the flags that follow the task's name.
     ///
     /// # Errors
-    /// There is no such flag.
+    /// Fails on an unknown flag.
     pub fn parse(flags: &[String]) -> anyhow::Result<Self> {
         let mut options = Self::default();
         for flag in flags {
@@ -49,22 +50,22 @@ impl Options {
         Ok(options)
     }
 
-    /// The options of a task that runs one suite by itself, at its full size.
+    /// Returns the options for running a single suite at full size.
     #[must_use]
     pub fn full() -> Self {
         Self { full: true, ..Self::default() }
     }
 
-    /// The build for the tests under load, under faults and on Kubernetes.
+    /// Returns the build for the load, fault and Kubernetes tests.
     #[must_use]
     pub const fn build(self) -> Build {
         if self.full { Build::Release } else { Build::Quick }
     }
 
-    /// Says that something is left out.
+    /// Reports that a stage is skipped.
     ///
     /// # Errors
-    /// In continuous integration nothing may be.
+    /// Fails in CI, where nothing may be skipped.
     pub fn skip(self, what: &str, why: &anyhow::Error) -> anyhow::Result<()> {
         anyhow::ensure!(!self.ci, "{what}: {why:#}");
         println!("\nskipped: {what}: {why:#}");
@@ -72,20 +73,20 @@ impl Options {
     }
 }
 
-/// The root of the repository.
+/// Returns the root of the repository.
 #[must_use]
 pub fn root() -> PathBuf {
     let package = Path::new(env!("CARGO_MANIFEST_DIR"));
     package.ancestors().nth(2).unwrap_or(package).to_path_buf()
 }
 
-/// A command of cargo, as the options want it.
+/// Returns a Cargo command configured by `options`.
 #[must_use]
 pub fn cargo(options: Options, subcommand: &str) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or("cargo".into()));
     command.arg(subcommand);
-    // What cargo tells of this package; build scripts that ask for it would run again, and all that
-    // depends on them, each time that a build is started in the other way.
+    // Do not pass on xtask's own package variables. Build scripts that track them would rerun, and
+    // rebuild their dependents, whenever builds alternate between xtask and plain Cargo.
     for (name, _) in std::env::vars_os() {
         if name.to_str().is_some_and(|name| OF_PACKAGE.iter().any(|of| name.starts_with(of))) {
             command.env_remove(name);

@@ -1,4 +1,4 @@
-//! Shell. Programs that the tasks use, and the packages of Debian that have them.
+//! Shell. Finds the programs that tasks need, and installs their Debian packages.
 
 use std::path::Path;
 use std::process::Command;
@@ -7,11 +7,11 @@ use anyhow::ensure;
 
 use crate::processes::output_of;
 
-/// Installs the packages of the programs that are missing. Each is the name of a program, or the
-/// path of a file, and its package.
+/// Installs the packages of missing programs. Each entry pairs a program name or file path with the
+/// package that provides it.
 ///
 /// # Errors
-/// Something is missing that may not or cannot be installed; says how to get it.
+/// Fails if a missing package may not or cannot be installed.
 pub fn provide(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<()> {
     let missing = programs.iter().filter(|(program, _)| !is_there(program));
     let mut packages: Vec<&str> = missing.map(|(_, package)| *package).collect();
@@ -22,13 +22,12 @@ pub fn provide(programs: &[(&str, &str)], may_install: bool) -> anyhow::Result<(
     let packages = packages.join(" ");
     let may_install = may_install && Path::new("/etc/debian_version").exists() && is_root();
     ensure!(may_install, "not installed; on Debian: apt-get install {packages}");
-    println!("installing {packages} (`--no-install` forbids that)");
+    println!("installing {packages} (disable with `--no-install`)");
     apt_get("update")?;
     apt_get(&format!("install --yes --no-install-recommends {packages}"))
 }
 
-/// Whether there is such a program, or such a file. Tools of the administrator are not on
-/// everybody's path.
+/// Whether a program or file exists. Also searches /usr/sbin, which is not on every user's `PATH`.
 #[must_use]
 pub fn is_there(program: &str) -> bool {
     let path = std::env::var_os("PATH").unwrap_or_default();
@@ -43,6 +42,6 @@ fn is_root() -> bool {
 fn apt_get(words: &str) -> anyhow::Result<()> {
     let mut command = Command::new("apt-get");
     command.arg("--quiet").args(words.split(' ')).env("DEBIAN_FRONTEND", "noninteractive");
-    // In this runlevel the packages do not start their services.
+    // In runlevel 1, packages do not start their services on installation.
     output_of(command.env("RUNLEVEL", "1")).map(drop)
 }

@@ -1,14 +1,14 @@
-//! Shell. Commands that are run to their end, and processes as /proc shows them.
+//! Shell. Runs commands to completion, and reads process statistics from /proc.
 
 use std::fs;
 use std::process::{Command, Stdio};
 
 use anyhow::{Context, ensure};
 
-/// What clocks count in /proc on every Linux that users see: USER_HZ.
+/// USER_HZ, the unit of times in /proc. It is 100 on all common architectures.
 const TICKS_A_SECOND: f64 = 100.0;
 
-/// Runs a command to its end; what it has printed. An error has what it said besides.
+/// Runs a command and returns its stdout. On failure, the error includes stdout and stderr.
 pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
     let line = format!("{command:?}").replace('"', "");
     let output = command.stdin(Stdio::null()).output();
@@ -19,28 +19,28 @@ pub fn output_of(command: &mut Command) -> anyhow::Result<String> {
     Ok(printed)
 }
 
-/// A process that has not ended.
+/// Statistics of a running process.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Stat {
-    /// The process that has started it.
+    /// The parent's PID.
     pub parent: u32,
-    /// Seconds of processor time of all its threads, in user and in system mode.
+    /// User and system CPU time of all threads, in seconds.
     pub cpu_seconds: f64,
-    /// The same of its children that have ended, and of theirs.
+    /// CPU time of the descendants that have exited, in seconds.
     pub children_cpu_seconds: f64,
-    /// When it began, in clock ticks since the machine started.
+    /// Start time, in clock ticks since boot.
     pub started: u64,
 }
 
 impl Stat {
-    /// `None` where there is no such process, or it has ended and waits for its parent to notice.
+    /// Reads /proc/PID/stat. Returns `None` if the process does not exist or is a zombie.
     #[must_use]
     pub fn of(pid: impl std::fmt::Display) -> Option<Self> {
         Self::parse(&fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
     }
 
     fn parse(line: &str) -> Option<Self> {
-        // The name of the program is in brackets and may hold anything, brackets too.
+        // The program name is in parentheses, and may itself contain parentheses.
         let (_, rest) = line.rsplit_once(')')?;
         let fields: Vec<&str> = rest.split_ascii_whitespace().collect();
         if matches!(fields.first(), None | Some(&"Z" | &"X")) {
@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_process_is_read_whatever_its_name_is_until_it_has_ended() {
+    fn parses_any_program_name_and_ignores_zombies() {
         let line = "7 (a) Z 1 (b) S 1 7 7 0 -1 4194560 12 0 0 0 21034 3566 200 50 20 0 6 0 12345 1";
         let expected =
             Stat { parent: 1, cpu_seconds: 246.0, children_cpu_seconds: 2.5, started: 12_345 };

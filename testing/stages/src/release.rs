@@ -1,6 +1,6 @@
-//! Shell. The release build that the long tests run: static where it can be, so that one
-//! build serves the tests on this machine and the images for Kubernetes. And the build that is
-//! shipped, which takes longer, for measurements.
+//! Shell. Optimized builds. The long tests use the release build, which is statically linked if
+//! possible so that it serves both local tests and the Kubernetes images. Benchmarks use the
+//! slower-to-compile profile that is shipped.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,14 +10,14 @@ use anyhow::Context;
 
 use crate::{Options, Report, cargo, root};
 
-/// The product, and the programs that test it. Always named together: from another selection of
-/// packages other features of their dependencies follow, and cargo would build those once more.
+/// The product and its test programs. They are always selected together, because another selection
+/// would enable other features of their dependencies and make Cargo rebuild those.
 pub const PACKAGES: [&str; 4] = ["-p", "ringkv", "-p", "e2e"];
 
-/// The profile of what is shipped.
+/// The Cargo profile of the shipped binary.
 const SHIPPED: &str = "dist";
 
-/// What is built statically besides what is asked for.
+/// Appended to `RUSTFLAGS` to link statically.
 const FLAGS: &str = "-C target-feature=+crt-static";
 
 /// Builds [`PACKAGES`].
@@ -26,7 +26,7 @@ pub fn build(report: &mut Report, options: Options) -> anyhow::Result<()> {
     report.run("release build", release(build.args(PACKAGES).arg("--bins")))
 }
 
-/// The ringkv to measure: that which is given, or else the one that is shipped, built first.
+/// Returns the binary to benchmark: `program` if given, or else a fresh `dist` build.
 pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
     match program {
         Some(program) => {
@@ -35,29 +35,29 @@ pub fn given_or_built(program: Option<&Path>) -> anyhow::Result<PathBuf> {
         None => {
             let mut build = cargo(Options::default(), "build");
             statically(build.args(["--profile", SHIPPED, "-p", "ringkv", "--bins"]));
-            Report::default().run("build as it is shipped", &mut build)?;
+            Report::default().run("dist build", &mut build)?;
             Ok(program_of(SHIPPED, "ringkv"))
         }
     }
 }
 
-/// Adds the flags of a release build to a command of cargo.
+/// Adds the flags of a release build to a Cargo command.
 pub fn release(command: &mut Command) -> &mut Command {
-    // Symbols for whoever reads a panic; the rest would only make builds slow and images large.
+    // Symbols are enough to read a panic. Debug info would slow builds and bloat the images.
     statically(command.arg("--release").env("CARGO_PROFILE_RELEASE_DEBUG", "false"))
 }
 
 fn statically(command: &mut Command) -> &mut Command {
     if let Some(target) = target() {
         let flags = env::var("RUSTFLAGS").unwrap_or_default();
-        // With a target named, the flags are not those of build scripts and macros.
+        // With an explicit target, the flags do not apply to build scripts and proc macros.
         command.args(["--target", &target]);
         command.env("RUSTFLAGS", format!("{flags} {FLAGS}"));
     }
     command
 }
 
-/// Where a release build puts a program.
+/// Returns the path of a program in the release build.
 pub fn program(name: &str) -> PathBuf {
     program_of("release", name)
 }
@@ -68,12 +68,12 @@ fn program_of(profile: &str, name: &str) -> PathBuf {
     path.join(profile).join(name)
 }
 
-/// Where cargo puts what it builds.
+/// Returns Cargo's target directory.
 pub fn target_directory() -> PathBuf {
     env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
-/// The target by name, where programs are linked statically.
+/// The target triple, on platforms where programs are linked statically.
 fn target() -> Option<String> {
     cfg!(all(target_os = "linux", target_env = "gnu"))
         .then(|| format!("{}-unknown-linux-gnu", env::consts::ARCH))
@@ -83,7 +83,7 @@ fn target() -> Option<String> {
 mod tests {
     use super::*;
 
-    /// Every dependency with its features, as cargo would build them for these packages.
+    /// Lists every dependency with the features that Cargo would enable for this selection.
     fn dependencies(selection: &[&str], edges: &str) -> Vec<String> {
         let mut tree = cargo(Options::default(), "tree");
         tree.args(["--locked", "--offline", "--prefix", "none", "--format", "{p} [{f}]"]);
@@ -95,7 +95,8 @@ mod tests {
         lines.map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
     }
 
-    /// Its features are those of whatever derives code: with others, all of that is built anew.
+    /// The features of `syn` and `serde`. If they differ, every crate that uses a derive is
+    /// rebuilt.
     fn syn(selection: &[&str], edges: &str) -> Vec<String> {
         let mut found = dependencies(selection, edges);
         found.retain(|line| line.starts_with("syn ") || line.starts_with("serde "));
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn programs_and_their_tests_share_the_dependencies_that_are_built() {
+    fn programs_and_tests_share_their_compiled_dependencies() {
         let programs = syn(&[], "normal,build");
         assert!(programs.len() >= 2, "{programs:?}");
         assert_eq!(programs, syn(&[], "normal,build,dev"));

@@ -1,4 +1,4 @@
-//! Shell. Runs the stages of a task one after the other, and says what each one took.
+//! Shell. Runs the stages of a task and reports how long each one took.
 
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
@@ -8,12 +8,12 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
-/// As much of a log as an error shows.
+/// Number of log lines quoted in an error.
 const LOG_LINES: usize = 15;
-/// As much of what one failed test says as is repeated at the end.
+/// Number of lines of each test failure that are repeated in the summary.
 const REASON_LINES: usize = 12;
 
-/// What has run so far.
+/// The timings and test results of the stages that have run so far.
 #[derive(Debug)]
 pub struct Report {
     began: Instant,
@@ -21,7 +21,7 @@ pub struct Report {
     test_results: Vec<String>,
 }
 
-/// A stage that runs while others do.
+/// A stage that runs in the background.
 #[derive(Debug)]
 pub struct Beside {
     stage: String,
@@ -31,7 +31,7 @@ pub struct Beside {
 }
 
 impl Drop for Beside {
-    /// Where another stage has failed, nobody waits for this one.
+    /// Kills the command, which is still running if another stage failed first.
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
@@ -45,7 +45,7 @@ impl Default for Report {
 }
 
 impl Report {
-    /// Runs a command to its end; its output goes to the terminal as it comes.
+    /// Runs a command as a stage, streaming its output to the terminal.
     pub fn run(&mut self, stage: &str, command: &mut Command) -> anyhow::Result<()> {
         println!("\n==> {stage}: {}", command_line(command));
         let began = Instant::now();
@@ -63,7 +63,7 @@ impl Report {
                 }
             }
         }
-        let status = child.wait().context("cannot wait for the end of the command")?;
+        let status = child.wait().context("cannot wait for the command")?;
         self.stages.push((stage.to_owned(), began.elapsed()));
         if !status.success() {
             self.print_stages();
@@ -72,21 +72,22 @@ impl Report {
         Ok(())
     }
 
-    /// Starts a command that goes on while other stages run. Its output goes to a file.
+    /// Starts a command as a background stage. Its output goes to a log file.
     pub fn start_beside(&self, stage: &str, command: &mut Command) -> anyhow::Result<Beside> {
         let log = crate::release::target_directory().join(format!("{stage}.log"));
-        println!("\n==> {stage}, beside what follows; its log is {}", log.display());
-        let file = File::create(&log).with_context(|| format!("cannot make {}", log.display()))?;
+        println!("\n==> {stage}: running in the background, logging to {}", log.display());
+        let file =
+            File::create(&log).with_context(|| format!("cannot create {}", log.display()))?;
         command.current_dir(crate::root()).stdout(file.try_clone()?).stderr(file);
         let child = command.spawn();
         let child = child.with_context(|| format!("cannot start {}", command_line(command)))?;
         Ok(Beside { stage: stage.to_owned(), began: Instant::now(), child, log })
     }
 
-    /// Waits for the end of a command that was started before, and prints its output.
+    /// Waits for a background stage and prints its output.
     pub fn wait_for(&mut self, mut beside: Beside) -> anyhow::Result<()> {
-        println!("\n==> {}: waiting for its end", beside.stage);
-        let status = beside.child.wait().context("cannot wait for the end of the command")?;
+        println!("\n==> {}: waiting for it to finish", beside.stage);
+        let status = beside.child.wait().context("cannot wait for the command")?;
         self.stages.push((beside.stage.clone(), beside.began.elapsed()));
         let output = fs::read(&beside.log).context("cannot read the output")?;
         for line in String::from_utf8_lossy(&output).lines() {
@@ -103,7 +104,7 @@ impl Report {
         Ok(())
     }
 
-    /// Runs a stage that is a function of this program.
+    /// Runs a function as a stage.
     pub fn call(
         &mut self,
         stage: &str,
@@ -119,7 +120,7 @@ impl Report {
         result.with_context(|| format!("stage \"{stage}\" failed"))
     }
 
-    /// Prints the time of each stage, and at the very end the result lines of all tests.
+    /// Prints each stage's duration, followed by the result lines of all tests.
     pub fn finish(&self) {
         self.print_stages();
         println!();
@@ -133,7 +134,7 @@ impl Report {
         for (stage, took) in &self.stages {
             println!("{:>8.1} s  {stage}", took.as_secs_f64());
         }
-        println!("{:>8.1} s  in all", self.began.elapsed().as_secs_f64());
+        println!("{:>8.1} s  total", self.began.elapsed().as_secs_f64());
     }
 }
 
@@ -142,7 +143,7 @@ fn command_line(command: &Command) -> String {
     words.map(|word| word.to_string_lossy()).collect::<Vec<_>>().join(" ")
 }
 
-/// What the failed tests of an output say, without their backtraces.
+/// Extracts the failure messages from test output, without their backtraces.
 fn reasons(output: &str) -> String {
     let lines: Vec<&str> = output.lines().collect();
     let is_reason = |line: &str| line.starts_with("Error: ") || line.contains(" panicked at ");
@@ -154,7 +155,7 @@ fn reasons(output: &str) -> String {
     starts.flat_map(reason).collect::<Vec<_>>().join("\n")
 }
 
-/// The last lines of a log, with its name.
+/// Formats the last lines of a log for an error message. Returns an empty string for `None`.
 #[must_use]
 pub fn end_of_log(log: Option<&Path>) -> String {
     let Some(path) = log else { return String::new() };
@@ -162,7 +163,7 @@ pub fn end_of_log(log: Option<&Path>) -> String {
     let text = String::from_utf8_lossy(&text);
     let lines: Vec<&str> = text.lines().rev().take(LOG_LINES).collect();
     let lines: Vec<&str> = lines.into_iter().rev().collect();
-    format!("\nthe end of {}:\n{}", path.display(), lines.join("\n"))
+    format!("\nlast lines of {}:\n{}", path.display(), lines.join("\n"))
 }
 
 #[cfg(test)]
@@ -170,7 +171,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_reasons_of_failed_tests_are_found_in_an_output() {
+    fn extracts_failure_messages_from_test_output() {
         let output = "test a ... ok\nError: lost\n  two keys\n\nStack backtrace:\n 0: start\n\
                       thread 'b' (7) panicked at b.rs:1:\nunequal\nstack backtrace:\n 1: end";
         assert_eq!(

@@ -15,7 +15,7 @@ podLogsDir: "${NODE}/logs"
 volumePluginDir: "${NODE}/plugins"
 resolvConf: ""
 nodeStatusUpdateFrequency: 4s
-# A disk that is rather full is none of the tests' business: no image is collected, no pod evicted.
+# A nearly full disk must not trigger image garbage collection or evict pods during tests.
 imageGCHighThresholdPercent: 100
 imageGCLowThresholdPercent: 99
 evictionHard:

@@ -1,14 +1,14 @@
-//! Pure. Random scripts, from `grammar.txt`.
+//! Pure. Generates random Lua scripts from `grammar.txt`.
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
 use e2e::random::Random;
 
-/// Deeper than this, rules take their first alternative.
+/// From this depth on, every rule expands to its first alternative.
 const MAX_DEPTH: u32 = 7;
 
-/// Describes values exactly, with the order of their keys.
+/// A Lua function that prints values exactly, including the order of table keys.
 const SHOW: &str = "local function show(...) local text = '' for n = 1, select('#', ...) do \
     local v = select(n, ...) \
     if type(v) == 'table' then text = text .. '{#' .. #v \
@@ -29,7 +29,7 @@ static RULES: LazyLock<HashMap<char, Vec<&str>>> = LazyLock::new(|| {
     rules.map(|paragraph| rule(paragraph).expect("a comment and a rule")).collect()
 });
 
-/// A script that may write before it ends, so that it shows what an error leaves behind.
+/// Generates a script. Some write first, to show which writes survive a later error.
 pub(super) fn script(random: &mut Random) -> String {
     let start = random.one_of(&["", "", "redis.setresp(3)\n", "$d\n", "redis.setresp(3) $d\n"]);
     expand(random, &format!("math.randomseed($z)\n{start}$e"), 0)
@@ -65,7 +65,7 @@ fn choose(random: &mut Random, name: char, depth: u32) -> String {
     }
 }
 
-/// Up to 19 digits, of any magnitude.
+/// Generates a number with up to 19 digits, of any magnitude.
 fn number(random: &mut Random) -> String {
     let digits = random.next().cast_signed() >> random.below(64);
     match random.below(4) {

@@ -1,6 +1,6 @@
-//! Shell. Applications with redis-py, go-redis and Jedis, which connect as docs/kubernetes.md
-//! recommends. Each writes one new key after the other and reads it back, and prints `ok`,
-//! `error: …` or `wrong: …`. When its input ends it reads all of its keys once more.
+//! Shell. Sample applications that use redis-py, go-redis and Jedis, configured as
+//! docs/kubernetes.md recommends. Each one repeatedly writes a new key, reads it back, and prints
+//! `ok`, `error: …` or `wrong: …`. When its stdin closes, it verifies all its keys again.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -17,10 +17,10 @@ const COMMANDS: [(&str, &str, &[&str]); 3] = [
     ("go-redis", "application", &[]),
     ("Jedis", "java", &["-XX:TieredStopAtLevel=1", "-cp", ".:target/dependency/*", "Application"]),
 ];
-/// So many keys are sure to lie on all servers.
+/// Enough keys to reach every shard.
 const KEYS_A_LAP: usize = 60;
 
-/// All three, while they run.
+/// The three running applications.
 pub(crate) struct Applications(Vec<Application>);
 
 struct Application {
@@ -30,22 +30,22 @@ struct Application {
     last_ok: Instant,
 }
 
-/// What they have met in some time.
+/// What the applications observed since the previous lap.
 #[derive(Debug, Default)]
 pub(crate) struct Lap {
-    /// Of each, the longest time between two keys.
+    /// For each application, the longest interval between two successful keys.
     pub(crate) pauses: Vec<Duration>,
     pub(crate) errors: Vec<String>,
 }
 
 impl Applications {
-    /// Starts them, and waits until they work.
+    /// Starts the applications and waits until they make progress.
     pub(crate) fn start(settings: &Settings, host: &str, port: &str) -> anyhow::Result<Self> {
         let start = |(name, program, arguments): (_, &str, &[&str])| {
             let mut command = Command::new(settings.applications.join(program));
             command.args(arguments).args([host, port]).current_dir(&settings.applications);
             command.stdin(Stdio::piped()).stdout(Stdio::piped());
-            let mut process = command.spawn().context("`cargo xtask e2e` builds it")?;
+            let mut process = command.spawn().context("`cargo xtask e2e` builds the apps")?;
             let (output, (sender, lines)) = (process.stdout.take().context("output")?, channel());
             let mut read = BufReader::new(output).lines().map_while(Result::ok);
             std::thread::spawn(move || read.try_for_each(|it| sender.send((Instant::now(), it))));
@@ -56,7 +56,8 @@ impl Applications {
         Ok(all)
     }
 
-    /// Waits until all servers answer each of them. Gives what happened since the last lap.
+    /// Waits until each application has written enough new keys to reach every shard. Returns what
+    /// they observed since the previous lap.
     pub(crate) fn lap(&mut self) -> anyhow::Result<Lap> {
         let (began, mut lap) = (Instant::now(), Lap::default());
         for Application { name, lines, last_ok, .. } in &mut self.0 {
@@ -79,7 +80,7 @@ impl Applications {
         Ok(lap)
     }
 
-    /// Requires that each still finds all that it has written.
+    /// Stops the applications and checks that each can still read everything it wrote.
     pub(crate) fn finish(mut self) -> anyhow::Result<()> {
         self.0.iter_mut().for_each(|application| application.process.stdin = None);
         for Application { name, process, lines, .. } in &mut self.0 {
@@ -92,7 +93,7 @@ impl Applications {
 
 impl Drop for Application {
     fn drop(&mut self) {
-        // It may have ended.
+        // The process may have exited already.
         let _ = self.process.kill().and_then(|()| self.process.wait());
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. A KvCluster under test.
+//! Shell. A handle to a KvCluster under test.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -14,14 +14,14 @@ use super::pod::{self, has_condition, is_ready};
 use super::settings::Settings;
 use super::wait;
 
-/// How long a new cluster may take to serve: the promise of the README.
+/// Time for a new cluster to become available, as the README promises.
 pub(crate) const AVAILABLE_WITHIN: Duration = Duration::from_secs(60);
-/// How long a change may take, with the pauses that scenarios put into it.
+/// Time for a change to complete, including the delays that scenarios inject.
 pub(crate) const SETTLED_WITHIN: Duration = Duration::from_secs(180);
-/// How long an event may take to be recorded.
+/// Time for an event to be recorded.
 const RECORDED_WITHIN: Duration = Duration::from_secs(30);
 
-/// A KvCluster.
+/// A KvCluster under test.
 #[derive(Clone, Debug)]
 pub(crate) struct Cluster {
     pub(crate) settings: &'static Settings,
@@ -30,7 +30,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// Applies one with that specification, and waits until it serves and is at rest.
+    /// Creates a cluster and waits until it is available and settled.
     pub(crate) fn start(namespace: &Namespace, name: &str, spec: &Value) -> anyhow::Result<Self> {
         let cluster = Self::apply(namespace, name, spec)?;
         cluster.wait_condition("Available", "True", AVAILABLE_WITHIN)?;
@@ -39,7 +39,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Applies one, and waits for nothing.
+    /// Applies a KvCluster without waiting.
     pub(crate) fn apply(namespace: &Namespace, name: &str, spec: &Value) -> anyhow::Result<Self> {
         namespace.kubectl.apply(&json!({
             "apiVersion": "ringkv.dev/v1alpha1",
@@ -50,7 +50,7 @@ impl Cluster {
         Ok(Self::existing(namespace, name))
     }
 
-    /// One that somebody has applied.
+    /// Returns a handle to a KvCluster that is created by other means.
     pub(crate) fn existing(namespace: &Namespace, name: &str) -> Self {
         Self {
             settings: namespace.settings,
@@ -59,23 +59,23 @@ impl Cluster {
         }
     }
 
-    /// The resource.
+    /// Fetches the KvCluster resource.
     pub(crate) fn get(&self) -> anyhow::Result<Value> {
         self.kubectl.get(&["kvcluster", &self.name])
     }
 
-    /// `kubectl scale`.
+    /// Runs `kubectl scale`.
     pub(crate) fn scale(&self, replicas: usize) -> anyhow::Result<()> {
         let replicas = format!("--replicas={replicas}");
         self.kubectl.run(&["scale", &format!("kvcluster/{}", self.name), &replicas]).map(drop)
     }
 
-    /// Changes the specification by a merge patch.
+    /// Applies a merge patch to the spec.
     pub(crate) fn patch_spec(&self, spec: &Value) -> anyhow::Result<()> {
         self.kubectl.patch(&["kvcluster", &self.name], &json!({ "spec": spec }))
     }
 
-    /// Waits until a condition on the resource holds; the resource.
+    /// Waits until the resource satisfies `condition`, and returns the resource.
     pub(crate) fn wait(
         &self,
         what: &str,
@@ -91,7 +91,7 @@ impl Cluster {
         })
     }
 
-    /// Waits for a condition of that status.
+    /// Waits until the condition of type `kind` has the given status.
     pub(crate) fn wait_condition(
         &self,
         kind: &str,
@@ -102,10 +102,10 @@ impl Cluster {
         self.wait(&format!("condition {kind} is {status}"), limit, is_so)
     }
 
-    /// Waits until so many servers serve, everything is as specified, and nothing moves. Replicas
-    /// may share a node, which the condition `Spread` reports.
+    /// Waits until the cluster matches its spec, has the given number of ready storage pods, and is
+    /// not rebalancing. Replicas may share a node, which the `Spread` condition reports.
     pub(crate) fn wait_settled(&self, servers: usize) -> anyhow::Result<Value> {
-        let what = format!("{servers} servers, as specified, and nothing moves");
+        let what = format!("the cluster settles with {servers} shards");
         self.wait(&what, SETTLED_WITHIN, |resource| {
             let status = &resource["status"];
             status["observedGeneration"] == resource["metadata"]["generation"]
@@ -119,21 +119,21 @@ impl Cluster {
         })
     }
 
-    /// Waits until data is on its way.
+    /// Waits until a rebalance has moved some keys.
     pub(crate) fn wait_moving(&self) -> anyhow::Result<Value> {
-        self.wait("data moves", SETTLED_WITHIN, |resource| {
+        self.wait("keys are moving", SETTLED_WITHIN, |resource| {
             resource["status"]["rebalance"]["keysMoved"].as_u64() > Some(0)
         })
     }
 
-    /// The committed ring: who owns which range.
+    /// Returns the owner of each range in the committed ring.
     pub(crate) fn owners(&self) -> anyhow::Result<RangeMap<String>> {
         let ring = self.get()?["status"]["ring"].to_string();
         let document = RingDocument::from_json(ring.as_bytes()).with_context(|| ring.clone())?;
         Ok(Ring::from_document(&document)?.assignment())
     }
 
-    /// The pods of servers (`node`) or routers (`router`), by name.
+    /// Returns the storage pods (`node`) or the router pods (`router`), by name.
     pub(crate) fn pods(&self, component: &str) -> anyhow::Result<BTreeMap<String, Value>> {
         let selector =
             format!("ringkv.dev/cluster={},app.kubernetes.io/component={component}", self.name);
@@ -141,20 +141,20 @@ impl Cluster {
         Ok(pods.into_iter().map(|found| (pod::name(&found).to_owned(), found)).collect())
     }
 
-    /// One pod.
+    /// Fetches a pod.
     pub(crate) fn pod(&self, name: &str) -> anyhow::Result<Value> {
         self.kubectl.get(&["pod", name])
     }
 
-    /// The name of the server of that number.
+    /// Returns the name of the shard, and of its storage pod, with this ordinal.
     pub(crate) fn server(&self, ordinal: usize) -> String {
         format!("{}-{ordinal}", self.name)
     }
 
-    /// Waits until a server's pod is ready and is another one than before.
+    /// Waits until a pod has been replaced by a ready pod of the same name.
     pub(crate) fn wait_replaced(&self, before: &Value) -> anyhow::Result<Value> {
         let name = pod::name(before);
-        wait::until(&format!("pod {name} is back"), SETTLED_WITHIN, || {
+        wait::until(&format!("pod {name} is replaced"), SETTLED_WITHIN, || {
             let found = self.pod(name)?;
             let is_another = found["metadata"]["uid"] != before["metadata"]["uid"];
             ensure!(is_another && is_ready(&found), "{}", found["status"]);
@@ -177,23 +177,23 @@ impl Cluster {
         })
     }
 
-    /// The flag of kubectl that selects its objects.
+    /// Returns the kubectl flag that selects the cluster's objects.
     pub(crate) fn selector(&self) -> String {
         format!("--selector=ringkv.dev/cluster={}", self.name)
     }
 
-    /// The UIDs of its claims that are not being deleted, by name.
+    /// Returns the UIDs of the cluster's PVCs by name, excluding those being deleted.
     pub(crate) fn claims(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let claims = self.kubectl.list(&["persistentvolumeclaims", &self.selector()])?;
         let live = claims.iter().filter(|claim| claim["metadata"]["deletionTimestamp"].is_null());
         Ok(live.map(|claim| (pod::name(claim).to_owned(), pod::uid(claim).to_owned())).collect())
     }
 
-    /// Waits until the volumes' claims are those of the servers of these numbers.
+    /// Waits until the cluster's PVCs are exactly those of the pods with these ordinals.
     pub(crate) fn wait_claims(&self, ordinals: Range<usize>) -> anyhow::Result<()> {
         let claim = |ordinal| format!("data-{}", self.server(ordinal));
         let wanted: BTreeSet<String> = ordinals.map(claim).collect();
-        wait::until(&format!("the claims are {wanted:?}"), SETTLED_WITHIN, || {
+        wait::until(&format!("the PVCs are {wanted:?}"), SETTLED_WITHIN, || {
             let claims = self.kubectl.list(&["persistentvolumeclaims"])?;
             let names = claims.iter().map(|claim| pod::name(claim).to_owned());
             let own = names.filter(|name| name.starts_with(&format!("data-{}-", self.name)));
@@ -203,29 +203,29 @@ impl Cluster {
         })
     }
 
-    /// Where clients connect to inside of Kubernetes, `address:port` without a name.
+    /// Returns the router Service's cluster IP and port, as `address:port`.
     pub(crate) fn router_address(&self) -> anyhow::Result<String> {
         let service = self.kubectl.get(&["service", &self.name])?;
-        let address = service["spec"]["clusterIP"].as_str().context("a Service has an address")?;
+        let address = service["spec"]["clusterIP"].as_str().context("no cluster IP")?;
         Ok(format!("{address}:6379"))
     }
 
-    /// Deletes it, and waits until it is gone.
+    /// Deletes the cluster and waits until it is gone.
     pub(crate) fn delete(&self) -> anyhow::Result<()> {
         self.kubectl.run(&["delete", "kvcluster", &self.name, "--timeout=90s"]).map(drop)
     }
 
-    /// Waits for an event about it of type `Warning` with that reason.
+    /// Waits for a `Warning` event about the cluster with this reason.
     pub(crate) fn wait_warning(&self, reason: &str) -> anyhow::Result<()> {
         let selector = format!("involvedObject.name={},type=Warning,reason={reason}", self.name);
-        wait::until(&format!("a warning {reason}"), RECORDED_WITHIN, || {
+        wait::until(&format!("a {reason} warning is recorded"), RECORDED_WITHIN, || {
             let found = self.kubectl.list(&["events", "--field-selector", &selector])?;
             ensure!(!found.is_empty(), "{:#?}", self.events()?);
             Ok(())
         })
     }
 
-    /// The events about it, as `reason: message`.
+    /// Returns the events about the cluster, as `reason: message`.
     pub(crate) fn events(&self) -> anyhow::Result<Vec<String>> {
         let selector = format!("involvedObject.name={}", self.name);
         let events = self.kubectl.list(&["events", "--field-selector", &selector])?;
@@ -234,13 +234,13 @@ impl Cluster {
     }
 }
 
-/// One of its conditions.
+/// Finds a resource's condition by type.
 pub(crate) fn condition<'a>(resource: &'a Value, kind: &str) -> Option<&'a Value> {
     let conditions = resource["status"]["conditions"].as_array()?;
     conditions.iter().find(|condition| condition["type"] == kind)
 }
 
-/// Whether one of its conditions has that reason.
+/// Whether the condition of type `kind` has this reason.
 pub(crate) fn has_reason(resource: &Value, kind: &str, reason: &str) -> bool {
     condition(resource, kind).is_some_and(|condition| condition["reason"] == reason)
 }

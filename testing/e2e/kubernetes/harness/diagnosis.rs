@@ -1,4 +1,4 @@
-//! Shell. What a person needs when a scenario has failed.
+//! Shell. Prints diagnostics when a scenario fails.
 
 use super::kubectl::Kubectl;
 use super::operator;
@@ -7,7 +7,7 @@ use super::settings::Settings;
 /// How many lines of each log are shown.
 const LOG_LINES: &str = "--tail=40";
 
-/// Prints the state of a namespace: resources, events, logs of its pods and of the operator.
+/// Prints a namespace's resources, events and pod logs, and the operator's log.
 pub(crate) fn print(settings: &'static Settings, namespace: &str) {
     let kubectl = Kubectl::of(settings, namespace);
     let all = "kvclusters,statefulsets,deployments,pods,persistentvolumeclaims,services";

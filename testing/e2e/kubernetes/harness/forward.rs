@@ -1,4 +1,4 @@
-//! Shell. Commands to a router inside of Kubernetes, by `kubectl port-forward`.
+//! Shell. Sends Redis commands to a router through `kubectl port-forward`.
 
 use std::process::Stdio;
 use std::time::Duration;
@@ -11,11 +11,11 @@ use tokio::process::Command;
 
 use super::cluster::Cluster;
 
-/// How long kubectl may take to listen.
+/// Time for kubectl to start listening.
 const REACHED_WITHIN: Duration = Duration::from_secs(30);
 
 impl Cluster {
-    /// Sends commands over one connection to a router; their answers as text.
+    /// Sends commands over one connection to a router, and returns the replies as text.
     pub(crate) fn redis(&self, commands: &[impl AsRef<str>]) -> anyhow::Result<Vec<String>> {
         let (address, service) = (free_address()?, format!("service/{}", self.name));
         let ports = address.replace("127.0.0.1:", "") + ":6379";
@@ -24,7 +24,7 @@ impl Cluster {
             let mut forward = Command::from(forward);
             forward.stdin(Stdio::null()).stdout(Stdio::null()).kill_on_drop(true);
             let _forward = forward.spawn().context("cannot start kubectl")?;
-            let client = wait::until("a way to a router", REACHED_WITHIN, async || {
+            let client = wait::until("the port is forwarded", REACHED_WITHIN, async || {
                 Client::connect(&address).await
             });
             let (mut client, mut answers) = (client.await?, Vec::new());
@@ -35,11 +35,11 @@ impl Cluster {
         })
     }
 
-    /// Requires these answers to these commands.
+    /// Sends each command and checks its reply.
     pub(crate) fn require_answers(&self, expected: &[(&str, &str)]) -> anyhow::Result<()> {
         let (commands, expected): (Vec<&str>, Vec<&str>) = expected.iter().copied().unzip();
         let answers = self.redis(&commands)?;
-        ensure!(answers == expected, "{}: {commands:?} answers {answers:?}", self.name);
+        ensure!(answers == expected, "{}: {commands:?} returned {answers:?}", self.name);
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. Runs helm, as a user does.
+//! Shell. Runs the Helm CLI.
 
 use std::process::Command;
 
@@ -7,12 +7,12 @@ use anyhow::ensure;
 use super::kubectl::{Outcome, run};
 use super::settings::{Settings, root};
 
-/// Runs helm in the root of the repository to its end.
+/// Runs Helm in the repository root and returns its output, even if it fails.
 pub(crate) fn output(settings: &Settings, arguments: &[&str]) -> anyhow::Result<Outcome> {
     run(Command::new(&settings.helm).args(arguments).current_dir(root()), None)
 }
 
-/// Runs it, and requires that it succeeds; what it printed.
+/// Runs Helm and returns its stdout. Fails if Helm does.
 pub(crate) fn helm(settings: &Settings, arguments: &[&str]) -> anyhow::Result<String> {
     let outcome = output(settings, arguments)?;
     let line = arguments.join(" ");

@@ -1,4 +1,4 @@
-//! Shell. Runs kubectl, as a user does.
+//! Shell. Runs the kubectl CLI.
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -8,10 +8,10 @@ use serde_json::Value;
 
 use super::settings::Settings;
 
-/// How long one request may take.
+/// Timeout of each API request.
 const REQUEST_TIMEOUT: &str = "--request-timeout=30s";
 
-/// How many characters of a command line an error shows.
+/// Number of characters of a command line quoted in an error.
 const ARGUMENTS_SHOWN: usize = 200;
 
 /// What a program printed, and whether it succeeded.
@@ -22,7 +22,7 @@ pub(crate) struct Outcome {
     pub(crate) stderr: String,
 }
 
-/// kubectl in one namespace, or in none.
+/// Runs kubectl, optionally in a fixed namespace.
 #[derive(Clone, Debug)]
 pub(crate) struct Kubectl {
     settings: &'static Settings,
@@ -30,7 +30,7 @@ pub(crate) struct Kubectl {
 }
 
 impl Kubectl {
-    /// For what belongs to no namespace.
+    /// Returns a kubectl for cluster-scoped objects.
     pub(crate) const fn cluster(settings: &'static Settings) -> Self {
         Self { settings, namespace: None }
     }
@@ -39,7 +39,7 @@ impl Kubectl {
         Self { settings, namespace: Some(namespace.to_owned()) }
     }
 
-    /// The command, to be started by somebody else.
+    /// Builds the command without running it.
     pub(crate) fn command(&self, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.settings.kubectl);
         if let Some(namespace) = &self.namespace {
@@ -49,7 +49,7 @@ impl Kubectl {
         command
     }
 
-    /// Runs it to its end.
+    /// Runs kubectl and returns its output, even if it fails.
     pub(crate) fn output(
         &self,
         arguments: &[&str],
@@ -58,19 +58,19 @@ impl Kubectl {
         run(&mut self.command(arguments), input)
     }
 
-    /// Runs it, and requires that it succeeds; what it printed.
+    /// Runs kubectl and returns its stdout. Fails if kubectl does.
     pub(crate) fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
         self.feed(arguments, None)
     }
 
-    /// The same with some input.
+    /// Like [`Self::run`], with optional stdin.
     pub(crate) fn feed(&self, arguments: &[&str], input: Option<&str>) -> anyhow::Result<String> {
         let outcome = self.output(arguments, input)?;
         ensure!(outcome.succeeded, "kubectl {}: {}", shown(arguments), outcome.stderr);
         Ok(outcome.stdout)
     }
 
-    /// Runs it, and requires that it is refused; what it said.
+    /// Runs a command that must fail, and returns its stderr.
     pub(crate) fn refused(
         &self,
         arguments: &[&str],
@@ -82,20 +82,20 @@ impl Kubectl {
         Ok(outcome.stderr)
     }
 
-    /// What is there, as JSON: `get(&["pods"])` or `get(&["pod", "demo-0"])`.
+    /// Fetches objects as JSON: `get(&["pods"])` or `get(&["pod", "demo-0"])`.
     pub(crate) fn get(&self, what: &[&str]) -> anyhow::Result<Value> {
         let arguments = [&["get", "--output=json", REQUEST_TIMEOUT], what].concat();
         let text = self.run(&arguments)?;
         serde_json::from_str(&text).with_context(|| format!("kubectl get {what:?}: {text}"))
     }
 
-    /// The items of a list.
+    /// Fetches a list and returns its items.
     pub(crate) fn list(&self, what: &[&str]) -> anyhow::Result<Vec<Value>> {
         let list = self.get(what)?;
         Ok(list["items"].as_array().cloned().unwrap_or_default())
     }
 
-    /// An object if it is there.
+    /// Fetches an object, or returns `None` if it does not exist.
     pub(crate) fn find(&self, what: &[&str]) -> anyhow::Result<Option<Value>> {
         let flags = ["get", "--output=json", "--ignore-not-found", REQUEST_TIMEOUT];
         let text = self.run(&[&flags[..], what].concat())?;
@@ -105,30 +105,30 @@ impl Kubectl {
         Ok(Some(serde_json::from_str(&text)?))
     }
 
-    /// Applies a manifest, and requires that it is taken.
+    /// Applies a manifest.
     pub(crate) fn apply(&self, manifest: &Value) -> anyhow::Result<()> {
         let applied = self.feed(&["apply", "--filename=-"], Some(&manifest.to_string()));
         applied.map(drop).with_context(|| format!("{manifest:#}"))
     }
 
-    /// Patches an object by a JSON merge patch.
+    /// Applies a JSON merge patch to an object.
     pub(crate) fn patch(&self, what: &[&str], patch: &Value) -> anyhow::Result<()> {
         let patch = format!("--patch={patch}");
         self.run(&[&["patch"], what, &["--type=merge", &patch]].concat()).map(drop)
     }
 
-    /// Reads a path of the API server, such as the proxy to a pod.
+    /// Sends a GET to a raw API server path, such as a pod's proxy endpoint.
     pub(crate) fn raw(&self, path: &str) -> anyhow::Result<String> {
         self.run(&["get", "--raw", path, REQUEST_TIMEOUT])
     }
 }
 
-/// The arguments for a message, not longer than somebody reads.
+/// Formats arguments for an error message, truncating long ones.
 fn shown(arguments: &[&str]) -> String {
     arguments.join(" ").chars().take(ARGUMENTS_SHOWN).collect()
 }
 
-/// Runs a program to its end, with some input.
+/// Runs a program to completion, with optional stdin.
 pub(crate) fn run(command: &mut Command, input: Option<&str>) -> anyhow::Result<Outcome> {
     let name = command.get_program().to_string_lossy().into_owned();
     command.stdin(if input.is_some() { Stdio::piped() } else { Stdio::null() });
@@ -138,7 +138,7 @@ pub(crate) fn run(command: &mut Command, input: Option<&str>) -> anyhow::Result<
         .spawn()
         .with_context(|| format!("cannot start {name}"))?;
     if let (Some(mut stdin), Some(input)) = (child.stdin.take(), input) {
-        stdin.write_all(input.as_bytes()).with_context(|| format!("{name} takes no input"))?;
+        stdin.write_all(input.as_bytes()).with_context(|| format!("cannot write to {name}"))?;
     }
     let output = child.wait_with_output().with_context(|| format!("cannot wait for {name}"))?;
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();

@@ -1,4 +1,4 @@
-//! Shell. A load in a pod of its own: starts it, ends it, and takes its report.
+//! Shell. Runs the load generator in a pod and checks its report.
 
 use std::time::Duration;
 
@@ -12,22 +12,22 @@ use serde_json::{Value, json};
 use super::cluster::Cluster;
 use super::wait;
 
-/// How long the pod may take to start and to write every key.
+/// Time for the pod to start and write every key.
 const WORKING_WITHIN: Duration = Duration::from_secs(90);
-/// How long it may take to read every key and to judge.
+/// Time for the load generator to read every key and check the history.
 const JUDGED_WITHIN: Duration = Duration::from_secs(120);
-/// The longest that a scenario may take; the load ends by itself then.
+/// The load generator stops by itself after this time, which limits a scenario's duration.
 const MAX_SECONDS: u32 = 1_800;
-/// How long after a fault operations may still meet it: nodes that are busy go on sending
-/// connections to a pod that is gone, and routers wait for its successor.
+/// How long after an outage errors are still attributed to it. Busy nodes keep routing connections
+/// to a deleted pod for a while, and routers wait for its replacement.
 const ALLOWANCE_MS: u64 = 10_000;
 
-/// What the clients do.
+/// Parameters of the load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Settings {
     pub(crate) keys: u32,
     pub(crate) value_bytes: u32,
-    /// Operations in a second.
+    /// Operations per second.
     pub(crate) rate: u32,
 }
 
@@ -37,7 +37,7 @@ impl Default for Settings {
     }
 }
 
-/// A load that is running.
+/// A running load generator.
 pub(crate) struct Load {
     cluster: Cluster,
     outages: Vec<Outage>,
@@ -45,8 +45,8 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Starts it, and waits until every key is written and the clients work. `node` says where it
-    /// has to run, if anywhere.
+    /// Starts the load and waits until every key is written and the clients are running. `node`
+    /// pins the pod to a node.
     pub(crate) fn start(
         cluster: &Cluster,
         settings: Settings,
@@ -55,7 +55,7 @@ impl Load {
         cluster.kubectl.apply(&manifest(cluster, settings, node)?)?;
         let rings = vec![cluster.owners()?];
         let load = Self { cluster: cluster.clone(), outages: Vec::new(), rings };
-        wait::until("the load works", WORKING_WITHIN, || {
+        wait::until("the load is running", WORKING_WITHIN, || {
             let text = load.log()?;
             ensure!(text.contains(WORKING), "{text}");
             Ok(())
@@ -63,33 +63,33 @@ impl Load {
         Ok(load)
     }
 
-    /// Remembers the ring as it is: errors are looked up in every ring that was remembered.
+    /// Records the current ring. Errors are matched to shards using every recorded ring.
     pub(crate) fn note_ring(&mut self) -> anyhow::Result<()> {
         self.rings.push(self.cluster.owners()?);
         Ok(())
     }
 
-    /// Remembers that something was taken away at that time and is back now.
+    /// Records an outage that lasted from `from_ms` until now.
     pub(crate) fn note_outage(&mut self, victim: Victim, from_ms: u64) {
         self.outages.push(Outage { victim, from_ms, until_ms: unix_ms() + ALLOWANCE_MS });
     }
 
-    /// Asks it to end, and takes its report. Requires that nothing was lost or stale, and that each
-    /// error was of a server that was away, on a range of that server, or of a connection through a
-    /// router that was away: where nothing was, there is none.
+    /// Stops the load and returns its report. Fails on any lost write or stale read, and on any
+    /// error that no recorded outage explains. A shard's outage explains errors on its own ranges,
+    /// and a router's outage explains connection errors.
     pub(crate) fn finish(self) -> anyhow::Result<Report> {
         let kubectl = &self.cluster.kubectl;
-        // It may have come to its end by itself.
+        // The load may have stopped already.
         kubectl.output(&["exec", "load", "--", "/ringkv-load", "--stop"], None)?;
-        wait::until("the load has judged", JUDGED_WITHIN, || {
+        wait::until("the load has checked its history", JUDGED_WITHIN, || {
             let phase = kubectl.get(&["pod", "load"])?["status"]["phase"].clone();
             ensure!(phase == "Succeeded" || phase == "Failed", "{phase}");
             Ok(())
         })?;
         let log = self.log()?;
         let line = log.lines().rfind(|line| line.starts_with('{'));
-        let line = line.with_context(|| format!("it ended without a report:\n{log}"))?;
-        let report: Report = serde_json::from_str(line).context("the report of the load")?;
+        let line = line.with_context(|| format!("the load exited without a report:\n{log}"))?;
+        let report: Report = serde_json::from_str(line).context("invalid load report")?;
         kubectl.run(&["delete", "pod", "load", "--grace-period=1"])?;
         let Report { operations, acknowledged_writes, violations, slowest_ms, errors, .. } =
             &report;
@@ -99,13 +99,13 @@ impl Load {
             errors.len()
         );
         ensure!(violations.is_empty(), "{violations:#?}");
-        ensure!(*acknowledged_writes > 100, "it hardly wrote");
+        ensure!(*acknowledged_writes > 100, "too few writes were acknowledged");
         let not_listed = report.errors_not_listed;
-        ensure!(not_listed == 0, "{not_listed} errors more than could be listed");
+        ensure!(not_listed == 0, "{not_listed} errors did not fit into the report");
         let strange = unexplained(errors, &self.outages, &self.rings);
         let (count, outages) = (strange.len(), &self.outages);
         let first: Vec<_> = strange.into_iter().take(10).collect();
-        ensure!(count == 0, "{count} errors are not explained by {outages:#?}; such as {first:#?}");
+        ensure!(count == 0, "{count} errors are not explained by {outages:#?}; first: {first:#?}");
         Ok(report)
     }
 

@@ -1,4 +1,4 @@
-//! Shell. A namespace of one scenario, which goes when the scenario ends, however it ends.
+//! Shell. Runs each scenario in its own namespace, which is deleted however the scenario ends.
 
 use std::sync::{PoisonError, RwLock};
 use std::time::{Duration, Instant};
@@ -15,17 +15,17 @@ use super::pod;
 use super::settings::{Settings, settings};
 use super::wait;
 
-/// How long everything in a namespace may take to go.
+/// Time for everything in a namespace to be deleted.
 const GONE_WITHIN: Duration = Duration::from_secs(120);
 
-/// The definition of KvClusters.
+/// The name of the KvCluster CRD.
 pub(crate) const DEFINITION: &str = "kvclusters.ringkv.dev";
 
-/// Scenarios that keep to their namespaces run beside each other; what belongs to all of them is
-/// changed by one that runs alone.
+/// Scenarios confined to their namespace share this lock and run concurrently. Scenarios that
+/// change cluster-wide state hold it exclusively.
 static CLUSTER: RwLock<()> = RwLock::new(());
 
-/// A namespace in which Pod Security is enforced as `restricted`.
+/// A namespace that enforces the `restricted` Pod Security Standard.
 pub(crate) struct Namespace {
     pub(crate) settings: &'static Settings,
     pub(crate) name: String,
@@ -33,8 +33,8 @@ pub(crate) struct Namespace {
     is_gone: bool,
 }
 
-/// Runs a scenario in a namespace of its own, with the operator there; shows what there is if it
-/// fails. Others may run at the same time.
+/// Runs a scenario in a new namespace, with the operator installed, and prints diagnostics if it
+/// fails. Other scenarios may run concurrently.
 pub(crate) fn scenario(
     name: &str,
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
@@ -43,8 +43,8 @@ pub(crate) fn scenario(
     play(name, body)
 }
 
-/// The same for a scenario that touches what the others need: the operator itself, nodes,
-/// definitions, policies; or that counts what the operator does. No other runs meanwhile.
+/// Like [`scenario`], but runs exclusively. Use it for scenarios that change shared state (the
+/// operator, nodes, CRDs, policies) or that count the operator's requests.
 pub(crate) fn scenario_alone(
     name: &str,
     body: impl FnOnce(&Namespace) -> anyhow::Result<()>,
@@ -65,12 +65,12 @@ fn play(name: &str, body: impl FnOnce(&Namespace) -> anyhow::Result<()>) -> anyh
         diagnosis::print(settings, &namespace.name);
     }
     let deleted = namespace.delete();
-    println!("    {name}: {took:.1?}, and {:.1?} until it was gone", began.elapsed() - took);
+    println!("    {name}: {took:.1?}, plus {:.1?} of cleanup", began.elapsed() - took);
     result.and(deleted)
 }
 
 impl Namespace {
-    /// Makes a namespace whose name begins as that of the scenario.
+    /// Creates a namespace named after the scenario.
     pub(crate) fn create(settings: &'static Settings, scenario: &str) -> anyhow::Result<Self> {
         let name = format!("ringkv-e2e-{scenario}-{:x}", unix_ms() & 0xff_ffff);
         Kubectl::cluster(settings).apply(&json!({
@@ -85,14 +85,14 @@ impl Namespace {
         Ok(Self { settings, name, kubectl, is_gone: false })
     }
 
-    /// Deletes it, and requires that everything in it goes.
+    /// Deletes the namespace and waits until everything in it is gone.
     pub(crate) fn delete(mut self) -> anyhow::Result<()> {
         self.is_gone = true;
         self.remove()
     }
 
-    /// Clusters first, while the operator sees them, then what is left of the pods: a namespace
-    /// that meets pods waits for long before it looks again.
+    /// Deletes the KvClusters first, while the operator can still see them, and then the pods. The
+    /// namespace controller backs off for a long time if it finds pods.
     fn remove(&self) -> anyhow::Result<()> {
         let timeout = format!("--timeout={}s", GONE_WITHIN.as_secs());
         let kubectl = &self.kubectl;
@@ -101,9 +101,9 @@ impl Namespace {
             kubectl.run(&["delete", "kvclusters", "--all", &timeout])?;
         }
         kubectl.run(&["delete", "pod", "load", "--ignore-not-found", "--grace-period=1"])?;
-        wait::until("the pods go", GONE_WITHIN, || {
+        wait::until("the pods are deleted", GONE_WITHIN, || {
             let pods = kubectl.list(&["pods"])?;
-            // No client is left for whom routers would have to linger.
+            // No clients are left, so skip the routers' grace period.
             let is_lingering =
                 |pod: &&Value| pod["metadata"]["deletionGracePeriodSeconds"].as_u64() > Some(1);
             let lingering: Vec<&str> = pods.iter().filter(is_lingering).map(pod::name).collect();
@@ -124,7 +124,7 @@ impl Namespace {
 }
 
 impl Drop for Namespace {
-    /// After a panic, or where a scenario gave up before its end.
+    /// Cleans up after a panic or an early return.
     fn drop(&mut self) {
         if self.is_gone {
             return;

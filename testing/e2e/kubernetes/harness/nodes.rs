@@ -1,4 +1,4 @@
-//! Shell. The nodes of Kubernetes: cut off, drained, added, lost, and given back.
+//! Shell. Disconnects, drains, powers off, adds and removes Kubernetes nodes.
 
 use std::env;
 use std::process::Command;
@@ -13,12 +13,12 @@ use super::settings::{Settings, root};
 use super::undo::Undo;
 use super::wait;
 
-/// How long Kubernetes may take to notice that a node is gone, or that it is back.
+/// Time for Kubernetes to notice that a node has failed or recovered.
 pub(crate) const NOTICED_WITHIN: Duration = Duration::from_secs(90);
-/// The taints of a node that is dead, or has just come back.
+/// The taints of a node that is down or has only just recovered.
 const NOT_READY: [&str; 2] = ["node.kubernetes.io/not-ready", "node.kubernetes.io/unreachable"];
 
-/// The names of the nodes on which pods may run.
+/// Returns the names of the schedulable nodes.
 pub(crate) fn names(settings: &'static Settings) -> anyhow::Result<Vec<String>> {
     let nodes = Kubectl::cluster(settings).list(&["nodes"])?;
     let usable = nodes.iter().filter(|node| {
@@ -28,21 +28,21 @@ pub(crate) fn names(settings: &'static Settings) -> anyhow::Result<Vec<String>> 
     Ok(usable.map(|node| name(node).to_owned()).collect())
 }
 
-/// Takes a node's network away until this is dropped.
+/// Disconnects a node from the network until the guard is dropped.
 pub(crate) fn cut_off(node: &str) -> anyhow::Result<Undo> {
     xtask(&["cluster", "disconnect", node])?;
     let node = node.to_owned();
-    Ok(Undo::new("a node is cut off", move || xtask(&["cluster", "connect", &node])))
+    Ok(Undo::new("cannot reconnect node", move || xtask(&["cluster", "connect", &node])))
 }
 
-/// Has a node die, or the API server with `control-plane`, until this is dropped.
+/// Powers off a node, or the API server for `control-plane`, until the guard is dropped.
 pub(crate) fn power_off(settings: &'static Settings, machine: &str) -> anyhow::Result<Undo> {
     let machine = machine.to_owned();
     let switch = move |is_on: bool| {
         let Some(kind) = &settings.kind_cluster else {
             return xtask(&["cluster", if is_on { "power-on" } else { "power-off" }, &machine]);
         };
-        // With two containers stopped, they might come back with each other's addresses.
+        // Pause the control plane: two stopped containers might swap addresses on restart.
         let (verbs, container) = match &*machine {
             "control-plane" => (["pause", "unpause"], format!("{kind}-control-plane")),
             _ => (["kill", "start"], machine.clone()),
@@ -50,14 +50,14 @@ pub(crate) fn power_off(settings: &'static Settings, machine: &str) -> anyhow::R
         output_of(Command::new("docker").args([verbs[usize::from(is_on)], &container])).map(drop)
     };
     switch(false)?;
-    Ok(Undo::new("a machine stays off", move || switch(true)))
+    Ok(Undo::new("cannot power the node on", move || switch(true)))
 }
 
-/// Adds the spare node of the test cluster, until the `Undo` is dropped; returns its name.
+/// Adds the test cluster's spare node until the guard is dropped, and returns its name.
 pub(crate) fn add_spare(settings: &'static Settings) -> anyhow::Result<(String, Undo)> {
     let spare = format!("node{}", Kubectl::cluster(settings).list(&["nodes"])?.len() + 1);
     let name = spare.clone();
-    let added = Undo::new("the spare node stays", move || {
+    let added = Undo::new("cannot remove the spare node", move || {
         xtask(&["cluster", "remove", &name])?;
         // Kubernetes takes a minute to collect the pods of a deleted Node.
         let there = format!("--field-selector=spec.nodeName={name}");
@@ -69,28 +69,28 @@ pub(crate) fn add_spare(settings: &'static Settings) -> anyhow::Result<(String, 
     Ok((spare, added))
 }
 
-/// Loses a node of the test cluster for good, with its Node and its node-bound volumes. When this
-/// is dropped, an empty node of the same name joins.
+/// Removes a node of the test cluster, with its Node object and its node-bound volumes. When the
+/// guard is dropped, an empty node of the same name joins.
 pub(crate) fn lose(node: &str) -> anyhow::Result<Undo> {
     xtask(&["cluster", "remove", node])?;
     let node = node.to_owned();
-    Ok(Undo::new("a node stays lost", move || xtask(&["cluster", "power-on", &node])))
+    Ok(Undo::new("cannot re-add node", move || xtask(&["cluster", "power-on", &node])))
 }
 
-/// The address of a node.
+/// Returns a node's internal IP address.
 pub(crate) fn address(settings: &'static Settings, node: &str) -> anyhow::Result<String> {
     let path = r#"--output=jsonpath={.status.addresses[?(@.type=="InternalIP")].address}"#;
     Kubectl::cluster(settings).run(&["get", "node", node, path])
 }
 
-/// Keeps new pods away from a node until this is dropped.
+/// Cordons a node until the guard is dropped.
 pub(crate) fn cordon(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let (kubectl, name) = (Kubectl::cluster(settings), node.to_owned());
     kubectl.run(&["cordon", node])?;
-    Ok(Undo::new("a node stays cordoned", move || kubectl.run(&["uncordon", &name]).map(drop)))
+    Ok(Undo::new("cannot uncordon node", move || kubectl.run(&["uncordon", &name]).map(drop)))
 }
 
-/// `kubectl drain`, which respects disruption budgets; until this is dropped.
+/// Runs `kubectl drain`, which respects disruption budgets. Dropping the guard uncordons the node.
 pub(crate) fn drain(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let drained = cordon(settings, node)?;
     let flags = ["--ignore-daemonsets", "--delete-emptydir-data", "--force", "--timeout=150s"];
@@ -99,7 +99,7 @@ pub(crate) fn drain(settings: &'static Settings, node: &str) -> anyhow::Result<U
     Ok(drained)
 }
 
-/// Waits until Kubernetes has noticed that a node is ready, or is not.
+/// Waits until a node's `Ready` condition matches `is_ready`.
 pub(crate) fn wait_ready(
     settings: &'static Settings,
     node: &str,
@@ -114,7 +114,7 @@ pub(crate) fn wait_ready(
     })
 }
 
-/// Waits until the nodes that an earlier scenario broke take pods again.
+/// Waits until nodes that an earlier scenario broke are schedulable again.
 pub(crate) fn wait_all_ready(settings: &'static Settings) -> anyhow::Result<()> {
     wait::until("all nodes are ready", NOTICED_WITHIN, || {
         let taints = "--output=jsonpath={.items[*].spec.taints[*].key}";
@@ -124,7 +124,7 @@ pub(crate) fn wait_all_ready(settings: &'static Settings) -> anyhow::Result<()> 
     })
 }
 
-/// Runs a development task: the program that `XTASK` names, or by cargo.
+/// Runs xtask: the binary that `XTASK` names, or else through Cargo.
 fn xtask(arguments: &[&str]) -> anyhow::Result<()> {
     let mut command = match env::var_os("XTASK") {
         Some(program) => Command::new(program),

@@ -1,4 +1,4 @@
-//! Shell. The operator that all scenarios share: installed by the chart, once.
+//! Shell. Manages the operator that all scenarios share, which is installed from the Helm chart.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -14,25 +14,25 @@ use super::settings::Settings;
 use super::undo::Undo;
 use super::wait;
 
-/// Where it is installed.
+/// The operator's namespace.
 pub(crate) const NAMESPACE: &str = "ringkv-system";
-/// The release.
+/// The name of the Helm release.
 pub(crate) const RELEASE: &str = "ringkv";
-/// Its pods.
+/// Label selector for the operator's pods.
 pub(crate) const SELECTOR: &str = "app.kubernetes.io/name=ringkv-operator";
-/// How long it may take to run again.
+/// Time for the operator to become ready.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// The metric that counts what it asks the API server, by verb.
+/// Counts the operator's API requests, by verb.
 const REQUESTS_METRIC: &str = "ringkv_operator_requests_total";
-/// The metric that counts how often it has looked at a cluster.
+/// Counts the operator's reconciles.
 const RECONCILES_METRIC: &str = "ringkv_operator_reconciles_total";
 
-/// Whether the release is there.
+/// Whether the Helm release exists.
 pub(crate) fn is_installed(settings: &'static Settings) -> anyhow::Result<bool> {
     Ok(helm::output(settings, &["status", RELEASE, "--namespace", NAMESPACE])?.succeeded)
 }
 
-/// Installs it where it is not.
+/// Installs the operator unless it is already deployed, and waits until it is ready.
 pub(crate) fn ensure(settings: &'static Settings) -> anyhow::Result<()> {
     static INSTALLING: Mutex<()> = Mutex::new(());
     let _one_at_a_time = INSTALLING.lock().unwrap_or_else(PoisonError::into_inner);
@@ -47,7 +47,7 @@ pub(crate) fn ensure(settings: &'static Settings) -> anyhow::Result<()> {
     wait_ready(settings).map(drop)
 }
 
-/// Installs the chart in a namespace, with these values besides the image.
+/// Installs the chart in `namespace` with these values and the image under test.
 pub(crate) fn install(settings: &Settings, namespace: &str, values: &Value) -> anyhow::Result<()> {
     let (repository, tag) = settings.image.rsplit_once(':').context("the image has no tag")?;
     let mut values = values.clone();
@@ -60,7 +60,7 @@ pub(crate) fn install(settings: &Settings, namespace: &str, values: &Value) -> a
     helm(settings, &[&install[..], &flags].concat()).map(drop)
 }
 
-/// `helm upgrade` to this chart and image; installs it if there is no release.
+/// Runs `helm upgrade --install` with this chart and image.
 pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::Result<()> {
     let (repository, tag) = image.rsplit_once(':').context("the image has no tag")?;
     let image = format!("image.repository={repository},image.tag={tag}");
@@ -69,32 +69,32 @@ pub(crate) fn upgrade(settings: &Settings, chart: &str, image: &str) -> anyhow::
     helm(settings, &[&upgrade[..], &flags].concat()).map(drop)
 }
 
-/// Has none run until this is dropped.
+/// Scales the operator to zero until the guard is dropped.
 pub(crate) fn stop(settings: &'static Settings) -> anyhow::Result<Undo> {
     let scale = move |replicas: &str| {
         let arguments = ["scale", "deployment", "--selector", SELECTOR, "--replicas", replicas];
         Kubectl::of(settings, NAMESPACE).run(&arguments).map(drop)
     };
     scale("0")?;
-    let stopped = Undo::new("no operator runs", move || scale("1"));
+    let stopped = Undo::new("cannot restart the operator", move || scale("1"));
     wait_gone(settings).map(|()| stopped)
 }
 
-/// Removes it, and waits until its pods are gone.
+/// Uninstalls the operator and waits until its pods are gone.
 pub(crate) fn uninstall(settings: &'static Settings) -> anyhow::Result<()> {
     helm(settings, &["uninstall", RELEASE, "--namespace", NAMESPACE, "--wait"])?;
     wait_gone(settings)
 }
 
 fn wait_gone(settings: &'static Settings) -> anyhow::Result<()> {
-    wait::until("the operator goes", READY_WITHIN, || {
+    wait::until("the operator's pods are gone", READY_WITHIN, || {
         let pods = pods(settings)?;
         ensure!(pods.is_empty(), "{} pods", pods.len());
         Ok(())
     })
 }
 
-/// Waits for its one pod; the pod.
+/// Waits until the operator has exactly one pod and that pod is ready, and returns it.
 pub(crate) fn wait_ready(settings: &'static Settings) -> anyhow::Result<Value> {
     wait::until("the operator is ready", READY_WITHIN, || match pods(settings)?.as_slice() {
         [pod] if is_ready(pod) => Ok(pod.clone()),
@@ -102,19 +102,19 @@ pub(crate) fn wait_ready(settings: &'static Settings) -> anyhow::Result<Value> {
     })
 }
 
-/// Its pods.
+/// Lists the operator's pods.
 pub(crate) fn pods(settings: &'static Settings) -> anyhow::Result<Vec<Value>> {
     Kubectl::of(settings, NAMESPACE).list(&["pods", "--selector", SELECTOR])
 }
 
-/// Kills it, and waits until it is there again.
+/// Kills the operator and waits until its replacement is ready.
 pub(crate) fn kill(settings: &'static Settings) -> anyhow::Result<()> {
     let before = wait_ready(settings)?;
     pod::kill(settings, &Kubectl::of(settings, NAMESPACE), &before)?;
     wait_ready(settings).map(drop)
 }
 
-/// What one of its metrics has counted, by its labels.
+/// Reads one of the operator's counters, by label set.
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 fn counts(settings: &'static Settings, metric: &str) -> anyhow::Result<BTreeMap<String, u64>> {
     let pod = wait_ready(settings)?;
@@ -127,15 +127,15 @@ fn counts(settings: &'static Settings, metric: &str) -> anyhow::Result<BTreeMap<
     Ok(counts)
 }
 
-/// How many requests it has made to the API server, by the labels of the metric, without those on
-/// its own Lease.
+/// Returns the operator's API request counts by label set, excluding requests for its Lease.
 pub(crate) fn requests(settings: &'static Settings) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut requests = counts(settings, REQUESTS_METRIC)?;
     requests.retain(|labels, _| !labels.contains("leases"));
     Ok(requests)
 }
 
-/// The requests since an earlier look whose labels have none of these words.
+/// Returns the request counts that have grown since `before`, excluding label sets that contain any
+/// word in `without`.
 pub(crate) fn requests_since(
     settings: &'static Settings,
     before: &BTreeMap<String, u64>,
@@ -149,16 +149,16 @@ pub(crate) fn requests_since(
     Ok(requests)
 }
 
-/// How often it has looked at a cluster and come to its end.
+/// Returns the number of completed reconciles.
 pub(crate) fn reconciles(settings: &'static Settings) -> anyhow::Result<u64> {
     Ok(counts(settings, RECONCILES_METRIC)?.values().sum())
 }
 
-/// Waits until it has looked once more than so many times.
+/// Waits until the number of completed reconciles exceeds `before`.
 pub(crate) fn wait_looked(settings: &'static Settings, before: u64) -> anyhow::Result<()> {
-    wait::until("the operator looks at the cluster", READY_WITHIN, || {
+    wait::until("the operator reconciles", READY_WITHIN, || {
         let now = reconciles(settings)?;
-        ensure!(now > before, "{now} times");
+        ensure!(now > before, "{now} reconciles");
         Ok(())
     })
 }

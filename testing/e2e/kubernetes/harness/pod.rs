@@ -1,4 +1,4 @@
-//! Shell. Pods: what they say, and how they are killed.
+//! Shell. Inspects pods, and signals or kills their processes.
 
 use std::process::Command;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use super::kubectl::Kubectl;
 use super::settings::Settings;
 use super::wait;
 
-/// How long the API server may take to see that a pod has gone.
+/// Time for a deleted pod to disappear from the API server.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 /// Prints the ids of the processes whose cgroup matches `$1` and whose command line matches `$2`.
 const FIND_PROCESSES: &str = r#"for id in $(grep -ls -e "$1" /proc/[0-9]*/cgroup | cut -d/ -f3); do
@@ -21,7 +21,7 @@ done"#;
 const SIGNAL_PROCESSES: &str =
     r#"signal=$1; shift; for id; do if kill -s "$signal" "$id"; then echo "$id"; fi; done"#;
 
-/// Whether a pod says that it is ready, and is not on its way out.
+/// Whether a pod is ready and not terminating.
 pub(crate) fn is_ready(pod: &Value) -> bool {
     pod["metadata"]["deletionTimestamp"].is_null() && has_condition(pod, "Ready", "True")
 }
@@ -44,15 +44,15 @@ pub(crate) fn uid(object: &Value) -> &str {
     object["metadata"]["uid"].as_str().unwrap_or_default()
 }
 
-/// Kills a pod: its processes without notice where that is possible, and then the pod itself. Waits
-/// until it is gone; a pod of the same name may be there again by then.
+/// Sends SIGKILL to a pod's processes if its node is accessible, then deletes the pod. Waits until
+/// it is gone; a replacement with the same name may exist by then.
 pub(crate) fn kill(settings: &Settings, kubectl: &Kubectl, pod: &Value) -> anyhow::Result<()> {
     let (name, uid) = (name(pod), uid(pod));
     kill_processes(settings, pod)?;
     kubectl.run(&["delete", "pod", name, "--grace-period=1", "--wait=false"])?;
-    wait::until(&format!("pod {name} of before is gone"), GONE_WITHIN, || {
+    wait::until(&format!("the old pod {name} is gone"), GONE_WITHIN, || {
         let found = kubectl.find(&["pod", name])?;
-        ensure!(found.is_none_or(|found| found["metadata"]["uid"] != *uid), "it is there");
+        ensure!(found.is_none_or(|found| found["metadata"]["uid"] != *uid), "still exists");
         Ok(())
     })
 }
@@ -62,13 +62,13 @@ pub(crate) fn kill_processes(settings: &Settings, pod: &Value) -> anyhow::Result
     signal(settings, pod, "KILL", &processes(settings, pod, "")?)
 }
 
-/// The ids, on its node, of a pod's processes whose command line contains the text.
+/// Returns the PIDs, on the pod's node, of its processes whose command line contains `text`.
 pub(crate) fn processes(
     settings: &Settings,
     pod: &Value,
     text: &str,
 ) -> anyhow::Result<Vec<String>> {
-    ensure!(!uid(pod).is_empty(), "a pod has a UID");
+    ensure!(!uid(pod).is_empty(), "the pod has no UID");
     // The systemd cgroup driver, which kind uses, writes a UID with underscores.
     let cgroup = format!("pod{}", uid(pod).replace('-', "[-_]"));
     run_on_node(settings, pod, FIND_PROCESSES, &[&cgroup, text])
@@ -85,8 +85,8 @@ pub(crate) fn signal(
     Ok(run_on_node(settings, pod, SIGNAL_PROCESSES, &arguments)?.len())
 }
 
-/// Runs a script as root on a pod's node, and returns the lines that it prints. Does nothing for
-/// a pod without a node, and on a cluster whose nodes are out of reach.
+/// Runs a script as root on a pod's node, and returns the lines that it prints. Does nothing if the
+/// pod is unscheduled or the cluster's nodes are not accessible.
 fn run_on_node(
     settings: &Settings,
     pod: &Value,

@@ -1,5 +1,5 @@
-//! Shell. A node pool of one scenario. For pods that select it, a node appears when it is added,
-//! while other scenarios go on using all nodes.
+//! Shell. A node pool private to one scenario. Adding a node to the pool makes it available to the
+//! pods that select the pool, while other scenarios keep using all nodes.
 
 use serde_json::{Value, json};
 
@@ -21,7 +21,7 @@ impl Pool {
         let label = format!("ringkv.test/{}", namespace.name);
         let (cleaner, removal) = (kubectl.clone(), format!("{label}-"));
         let unlabel = move || cleaner.run(&["label", "nodes", "--all", &removal]).map(drop);
-        let pool = Self { kubectl, label, _labels: Undo::new("nodes keep a label", unlabel) };
+        let pool = Self { kubectl, label, _labels: Undo::new("cannot unlabel nodes", unlabel) };
         nodes.iter().try_for_each(|node| pool.add(node))?;
         Ok(pool)
     }

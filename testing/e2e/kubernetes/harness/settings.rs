@@ -1,18 +1,18 @@
-//! Shell. What the environment says: which Kubernetes, which programs, which images.
+//! Shell. Test settings from environment variables: the cluster, the tools and the images.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `KUBECONFIG` | the cluster; without it everything here is skipped |
-//! | `RINGKV_REQUIRE_KUBERNETES` | `1`: what cannot run has failed, and is not skipped |
-//! | `KUBECTL`, `HELM` | the programs, if not those of the path |
-//! | `RINGKV_IMAGE` | the image of operator, servers and routers, if not that of the chart |
-//! | `RINGKV_NEXT_IMAGE` | the same under another name, to which servers are rolled |
+//! | `KUBECONFIG` | the cluster; without it these tests are skipped |
+//! | `RINGKV_REQUIRE_KUBERNETES` | `1`: fail instead of skipping if there is no cluster |
+//! | `KUBECTL`, `HELM` | the binaries to use instead of those on `PATH` |
+//! | `RINGKV_IMAGE` | the ringkv image to use instead of the chart's default |
+//! | `RINGKV_NEXT_IMAGE` | the same image under another name, for rolling updates |
 //! | `RINGKV_LOAD_IMAGE` | the image of `ringkv-load` |
-//! | `RINGKV_TEST_CLUSTER` | `1`: it is that of `cargo xtask cluster`; nodes may be cut off |
-//! | `RINGKV_KIND_CLUSTER` | the name of the cluster, if it is of kind; nodes may be killed |
-//! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | of commit dfd6aa0, from which a test upgrades |
-//! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same of commit 6987668 |
-//! | `RINGKV_LONG` | `1`: tests of copies take their full size, and long pauses fail them |
+//! | `RINGKV_TEST_CLUSTER` | `1`: `cargo xtask cluster` runs the cluster; nodes may be broken |
+//! | `RINGKV_KIND_CLUSTER` | the name of the kind cluster, if any; nodes may be killed |
+//! | `RINGKV_FIRST_IMAGE`, `RINGKV_FIRST_CHART` | the build of commit dfd6aa0, to upgrade from |
+//! | `RINGKV_PREVIOUS_IMAGE`, `RINGKV_PREVIOUS_CHART` | the same for commit 6987668 |
+//! | `RINGKV_LONG` | `1`: run the replication tests at full size, and fail on long pauses |
 
 use std::env;
 use std::path::PathBuf;
@@ -21,32 +21,32 @@ use std::sync::OnceLock;
 use anyhow::{Context, ensure};
 pub(crate) use stages::root;
 
-/// What the environment says.
+/// The settings read from the environment.
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) kubectl: PathBuf,
     pub(crate) helm: PathBuf,
-    /// As `repository:tag`.
+    /// The image under test, as `repository:tag`.
     pub(crate) image: String,
     pub(crate) next_image: String,
     pub(crate) load_image: String,
     /// Whether nodes may be cut off and processes killed.
     pub(crate) own_cluster: bool,
     pub(crate) kind_cluster: Option<String>,
-    /// Its image and the directory of its chart.
+    /// The release's image and chart directory.
     pub(crate) first_release: Option<(String, String)>,
     pub(crate) previous_release: Option<(String, String)>,
     pub(crate) is_long: bool,
-    /// Where they are built.
+    /// The directory in which the sample applications are built.
     pub(crate) applications: PathBuf,
 }
 
-/// The settings, or `None` where there is no cluster and that may be.
+/// Returns the settings, or `None` if there is no cluster and tests may be skipped.
 pub(crate) fn settings() -> anyhow::Result<Option<&'static Settings>> {
     static SETTINGS: OnceLock<Settings> = OnceLock::new();
     if env::var_os("KUBECONFIG").is_none_or(|value| value.is_empty()) {
         let required = is_set("RINGKV_REQUIRE_KUBERNETES");
-        ensure!(!required, "KUBECONFIG is not set, and RINGKV_REQUIRE_KUBERNETES forbids to skip");
+        ensure!(!required, "RINGKV_REQUIRE_KUBERNETES is set, but KUBECONFIG is not");
         println!("    skipped: no Kubernetes; set KUBECONFIG, or run `cargo xtask e2e`");
         return Ok(None);
     }
@@ -79,13 +79,13 @@ fn is_set(name: &str) -> bool {
     env::var_os(name).is_some_and(|value| value == "1")
 }
 
-/// The image that the chart names by itself.
+/// The chart's default image.
 fn chart_image() -> String {
     format!("ghcr.io/ringkv/ringkv:{}", env!("CARGO_PKG_VERSION"))
 }
 
 impl Settings {
-    /// Whether what only our own test cluster can do may be done; says so if not.
+    /// Whether this is our own test cluster, whose nodes may be broken. Reports a skip if not.
     pub(crate) fn can_break_nodes(&self, what: &str) -> bool {
         if !self.own_cluster {
             println!("    skipped: {what}; only on the cluster of `cargo xtask cluster`");
@@ -93,13 +93,13 @@ impl Settings {
         self.own_cluster
     }
 
-    /// Whether nodes and processes can be killed, which kind allows too; says so if not.
+    /// Whether nodes and processes can be killed, which kind allows too. Reports a skip if not.
     pub(crate) fn can_kill(&self, what: &str) -> bool {
         self.kind_cluster.is_some() || self.can_break_nodes(what)
     }
 }
 
-/// The files in a folder of the repository, in order.
+/// Lists the files in a directory of the repository, sorted. Fails if there are none.
 pub(crate) fn files_in(folder: &str) -> anyhow::Result<Vec<PathBuf>> {
     let entries = std::fs::read_dir(root().join(folder)).with_context(|| folder.to_owned())?;
     let mut files = entries.map(|entry| Ok(entry?.path())).collect::<anyhow::Result<Vec<_>>>()?;

@@ -1,4 +1,4 @@
-//! Shell. Runs the commands that a document shows, word for word, and compares what they print.
+//! Shell. Runs the commands shown in a document verbatim, and compares their output with it.
 
 use std::fs;
 use std::os::unix::process::CommandExt;
@@ -13,13 +13,13 @@ use rustix::process::{Pid, Signal, kill_process_group};
 use super::settings::{Settings, root};
 use super::wait;
 
-/// How long a whole story may take.
+/// Time for all commands of a document to finish.
 const TOLD_WITHIN: Duration = Duration::from_secs(420);
-/// Begins and ends what a command prints.
+/// Delimits each command's output in the log.
 const MARK: &str = "@@@";
 
-/// Runs all steps in one shell in the root of the repository, in this namespace of Kubernetes, and
-/// compares what each prints. The shell stops at a command that fails.
+/// Runs all steps in one shell in the repository root, with `namespace` as kubectl's default, and
+/// checks each step's output. The shell stops at the first command that fails.
 pub(crate) fn tell(settings: &Settings, steps: &[Step], namespace: &str) -> anyhow::Result<()> {
     let directory = tempfile::tempdir()?;
     let log = directory.path().join("log");
@@ -31,16 +31,16 @@ pub(crate) fn tell(settings: &Settings, steps: &[Step], namespace: &str) -> anyh
         let (printed, status) = printed(&log, number)
             .with_context(|| format!("line {}: {}\n{log}", step.line, step.command))?;
         if status != "0" {
-            bail!("line {}: {}\nended with {status}:\n{printed}", step.line, step.command);
+            bail!("line {}: {}\nexited with {status}:\n{printed}", step.line, step.command);
         }
         if let Err(difference) = compare(&step.output, printed) {
-            bail!("line {}: {}\n{difference}\nall of it:\n{printed}", step.line, step.command);
+            bail!("line {}: {}\n{difference}\nfull output:\n{printed}", step.line, step.command);
         }
     }
     Ok(())
 }
 
-/// The commands, with a mark before and after each.
+/// Builds a script that prints a marker before and after each command.
 fn shell_script(steps: &[Step], namespace: &str) -> String {
     let mut script = String::from("exec 2>&1\n");
     script.push_str(
@@ -55,7 +55,7 @@ fn shell_script(steps: &[Step], namespace: &str) -> String {
     script
 }
 
-/// Runs the script in a process group of its own, which ends with it, background jobs included.
+/// Runs the script in its own process group, so that its background jobs can be killed afterwards.
 fn run(settings: &Settings, script: &Path, log: &Path) -> anyhow::Result<()> {
     let output = fs::File::create(log)?;
     let programs = [&settings.kubectl, &settings.helm].map(|program| {
@@ -74,16 +74,16 @@ fn run(settings: &Settings, script: &Path, log: &Path) -> anyhow::Result<()> {
         .stderr(output)
         .spawn()
         .context("cannot start bash")?;
-    let ended = wait::until("the commands end", TOLD_WITHIN, || {
+    let ended = wait::until("the commands finish", TOLD_WITHIN, || {
         shell.try_wait()?.with_context(|| fs::read_to_string(log).unwrap_or_default())
     });
     let group = i32::try_from(shell.id()).ok().and_then(Pid::from_raw).context("no process id")?;
-    // Whatever the commands left in the background; there may be nothing.
+    // Kill any remaining background jobs. This fails harmlessly if there are none.
     let _ = kill_process_group(group, Signal::KILL);
     ended.map(drop)
 }
 
-/// What a step printed, and how it ended.
+/// Extracts a step's output and exit status from the log.
 fn printed(log: &str, number: usize) -> Option<(&str, &str)> {
     let begin = format!("{MARK} begin {number}\n");
     let end = format!("\n{MARK} end {number} ");

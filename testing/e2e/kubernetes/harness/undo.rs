@@ -1,8 +1,8 @@
-//! Shell. What a scenario changes for a while.
+//! Shell. A guard that reverts a scenario's temporary change.
 
-/// Puts something back when it is dropped, however the scenario ends.
+/// Reverts a change when dropped, however the scenario ends.
 pub(crate) struct Undo {
-    /// What is the matter where that fails.
+    /// The message to print if reverting fails.
     trouble: &'static str,
     put_back: Box<dyn Fn() -> anyhow::Result<()>>,
 }

@@ -1,16 +1,15 @@
-//! Shell. Waiting until a condition holds, or while it does.
+//! Shell. Waits until a condition holds, or checks that it keeps holding.
 
 use std::thread;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-/// How often a condition is looked at.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// How often a condition that must keep holding is checked.
 const CHECK_EVERY: Duration = Duration::from_secs(1);
 
-/// Looks again and again until the condition gives a result; its error says what it saw last.
+/// Polls until `condition` succeeds. A timeout error includes the condition's last error.
 pub(crate) fn until<T>(
     what: &str,
     limit: Duration,
@@ -20,14 +19,14 @@ pub(crate) fn until<T>(
     loop {
         let seen = condition();
         if seen.is_ok() || Instant::now() >= deadline {
-            return seen.with_context(|| format!("{what}: not within {limit:?}; last seen"));
+            return seen.with_context(|| format!("timed out after {limit:?} waiting until {what}"));
         }
         thread::sleep(LOOK_EVERY);
     }
 }
 
-/// Requires that a condition holds for the whole time: the only way to see that a timer of the
-/// product does not fire.
+/// Checks that a condition holds for the whole duration. This is the only way to observe that a
+/// timer in the product does not fire.
 pub(crate) fn throughout(
     what: &str,
     time: Duration,
@@ -35,7 +34,7 @@ pub(crate) fn throughout(
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     while began.elapsed() < time {
-        condition().with_context(|| format!("{what}: no longer after {:.1?}", began.elapsed()))?;
+        condition().with_context(|| format!("{what}: violated after {:.1?}", began.elapsed()))?;
         thread::sleep(CHECK_EVERY);
     }
     Ok(())

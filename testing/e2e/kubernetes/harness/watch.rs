@@ -1,5 +1,5 @@
-//! Shell. Watches objects while something goes on: every change, not only what a look now and then
-//! would see.
+//! Shell. Records every change to a set of objects with `kubectl get --watch`, including
+//! short-lived states that polling would miss.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -14,30 +14,30 @@ use super::cluster::Cluster;
 use super::pod::{is_ready, name};
 use super::wait;
 
-/// How long a watch may take to see what is there.
+/// Time for a watch to report the existing objects.
 const BEGINS_WITHIN: Duration = Duration::from_secs(20);
 
-/// A watch that goes on.
+/// A running watch. Its first events describe the objects that already exist.
 pub(crate) struct Watch {
     child: Child,
-    /// What it prints.
+    /// The output of kubectl.
     output: NamedTempFile,
 }
 
 impl Watch {
-    /// Begins with the servers of a cluster as they are.
+    /// Watches a cluster's storage pods.
     pub(crate) fn servers(cluster: &Cluster) -> anyhow::Result<Self> {
         let selector =
             format!("ringkv.dev/cluster={},app.kubernetes.io/component=node", cluster.name);
         Self::start(cluster, &["pods", "--selector", &selector])
     }
 
-    /// Begins with the cluster's resource as it is.
+    /// Watches the KvCluster resource.
     pub(crate) fn resource(cluster: &Cluster) -> anyhow::Result<Self> {
         Self::start(cluster, &["kvcluster", &cluster.name])
     }
 
-    /// Begins with the volume claims of a cluster as they are.
+    /// Watches a cluster's PVCs.
     pub(crate) fn claims(cluster: &Cluster) -> anyhow::Result<Self> {
         Self::start(cluster, &["persistentvolumeclaims", &cluster.selector()])
     }
@@ -48,20 +48,20 @@ impl Watch {
         let mut command = cluster.kubectl.command(&[&["get"], what, &flags].concat());
         command.stdin(Stdio::null()).stdout(output.reopen()?).stderr(Stdio::null());
         let watch = Self { child: command.spawn().context("cannot start kubectl")?, output };
-        wait::until("the watch begins", BEGINS_WITHIN, || {
-            ensure!(watch.output.as_file().metadata()?.len() > 0, "nothing is seen");
+        wait::until("the watch starts", BEGINS_WITHIN, || {
+            ensure!(watch.output.as_file().metadata()?.len() > 0, "no events yet");
             Ok(())
         })?;
         Ok(watch)
     }
 
-    /// Ends it; every event in order.
+    /// Stops the watch and returns its events in order.
     pub(crate) fn stop(mut self) -> anyhow::Result<Vec<Event>> {
         self.child.kill()?;
         self.child.wait()?;
         let text = fs::read(self.output.path())?;
         let events = serde_json::Deserializer::from_slice(&text).into_iter::<Value>();
-        // The last one may be cut off.
+        // The last event may be truncated.
         let events = events.map_while(Result::ok);
         Ok(events
             .map(|event| Event {
@@ -74,28 +74,28 @@ impl Watch {
 
 impl Drop for Watch {
     fn drop(&mut self) {
-        // It may have been stopped.
+        // The watch may have been stopped already.
         let _ = self.child.kill().and_then(|()| self.child.wait());
     }
 }
 
-/// A change of an object.
+/// A change to an object.
 #[derive(Clone, Debug)]
 pub(crate) struct Event {
     pub(crate) is_deletion: bool,
-    /// As it is afterwards.
+    /// The object after the change.
     pub(crate) object: Value,
 }
 
 impl Event {
-    /// The version of everything that this change made; versions of all objects are on one line.
+    /// The object's `resourceVersion`. With etcd, it orders changes across all objects.
     pub(crate) fn version(&self) -> u64 {
         let version = self.object["metadata"]["resourceVersion"].as_str().unwrap_or_default();
         version.parse().unwrap_or_default()
     }
 }
 
-/// Requires that servers that had been ready were away, and never two of them at a time.
+/// Checks that some ready pod became unready, and that no two were unready at the same time.
 pub(crate) fn require_one_by_one(events: &[Event]) -> anyhow::Result<()> {
     let mut ready: BTreeMap<String, bool> = BTreeMap::new();
     let mut was_away = false;
@@ -107,9 +107,9 @@ pub(crate) fn require_one_by_one(events: &[Event]) -> anyhow::Result<()> {
         }
         let away: Vec<&String> =
             ready.iter().filter(|(_, is_ready)| !**is_ready).map(|(name, _)| name).collect();
-        ensure!(away.len() <= 1, "several servers were away at a time: {away:?}");
+        ensure!(away.len() <= 1, "several pods were unready at once: {away:?}");
         was_away |= !away.is_empty();
     }
-    ensure!(was_away, "no server was away");
+    ensure!(was_away, "no pod became unready");
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Shell. A user's `nodeAffinity` does not end the spreading of servers, even on nodes without
+//! Shell. Storage pods are still spread when the user sets a `nodeAffinity`, even on nodes without
 //! zones, where the scheduler ignores the default spread constraints.
 
 use std::collections::BTreeSet;
@@ -19,7 +19,7 @@ use crate::harness::undo::Undo;
 const ZONE: &str = "topology.kubernetes.io/zone";
 
 #[test]
-fn servers_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()> {
+fn pods_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()> {
     scenario_alone("affinity", |namespace| {
         if !namespace.settings.can_kill("nodes lose their zones") {
             return Ok(());
@@ -27,7 +27,7 @@ fn servers_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()>
         let nodes = nodes::names(namespace.settings)?;
         let zones = nodes.iter().map(|node| remove_zone(namespace.settings, node));
         let _zones = zones.collect::<anyhow::Result<Vec<Undo>>>()?;
-        // The scheduler prefers the one node that stays empty.
+        // Load all nodes but one, so that the scheduler prefers that one.
         let (busy, mut ballast) = (Pool::of(namespace, &nodes[1..])?, small(nodes.len() - 1));
         let resources = json!({ "requests": { "cpu": "800m", "memory": "1Gi" } });
         ballast["node"] = json!({ "nodeSelector": busy.selector(), "resources": resources });
@@ -42,12 +42,12 @@ fn servers_with_a_node_affinity_are_spread_without_zones() -> anyhow::Result<()>
         } } });
         let pods = Cluster::start(namespace, "demo", &spec)?.pods("node")?;
         let used: BTreeSet<&str> = pods.values().map(node_of).collect();
-        ensure!(used.len() == nodes.len(), "the servers are on {used:?}");
+        ensure!(used.len() == nodes.len(), "the storage pods are on {used:?}");
         Ok(())
     })
 }
 
-/// Removes a node's zone label, if it has one, until this is dropped.
+/// Removes a node's zone label, if it has one, until the guard is dropped.
 fn remove_zone(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> {
     let (kubectl, node) = (Kubectl::cluster(settings), node.to_owned());
     let zone = kubectl.get(&["node", &node])?["metadata"]["labels"][ZONE].clone();
@@ -55,5 +55,5 @@ fn remove_zone(settings: &'static Settings, node: &str) -> anyhow::Result<Undo> 
         kubectl.patch(&["node", &node], &json!({ "metadata": { "labels": { ZONE: zone } } }))
     };
     set(json!(null))?;
-    Ok(Undo::new("a node has no zone", move || set(zone.clone())))
+    Ok(Undo::new("cannot restore the zone label", move || set(zone.clone())))
 }

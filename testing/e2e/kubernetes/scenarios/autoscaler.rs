@@ -1,4 +1,4 @@
-//! Shell. A HorizontalPodAutoscaler works on the `/scale` subresource.
+//! Shell. A HorizontalPodAutoscaler can scale a KvCluster through its `/scale` subresource.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::harness::namespace::scenario;
 use crate::harness::pod::has_condition;
 use crate::harness::wait;
 
-/// An autoscaler looks every 15 s.
+/// The autoscaler syncs every 15 s.
 const LOOKED_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
@@ -25,11 +25,11 @@ fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
         let scale: Value = serde_json::from_str(&namespace.kubectl.raw(&scale)?)?;
         let selector = scale["status"]["selector"].as_str().context("/scale has no selector")?;
         let selected = namespace.kubectl.list(&["pods", "--selector", selector])?.len();
-        ensure!(selected == 1, "the selector {selector} selects {selected} pods, not the server");
+        ensure!(selected == 1, "the selector {selector} selects {selected} pods instead of 1");
 
         namespace.kubectl.apply(&autoscaler())?;
         cluster.wait_settled(2)?;
-        let found = wait::until("the autoscaler sees the servers", LOOKED_WITHIN, || {
+        let found = wait::until("the autoscaler sees two pods", LOOKED_WITHIN, || {
             let found = namespace.kubectl.get(&["horizontalpodautoscaler", "demo"])?;
             let sees = found["status"]["currentReplicas"] == 2;
             ensure!(sees && has_condition(&found, "AbleToScale", "True"), "{}", found["status"]);
@@ -38,13 +38,13 @@ fn an_autoscaler_reads_and_scales() -> anyhow::Result<()> {
         println!("    {}", found["status"]["conditions"]);
         let invalid = found["status"]["conditions"].to_string().contains("InvalidSelector");
         ensure!(!invalid, "the autoscaler cannot use the selector: {}", found["status"]);
-        // Else it would scale on while the cluster goes.
+        // Otherwise it would keep scaling while the cluster is being deleted.
         namespace.kubectl.run(&["delete", "horizontalpodautoscaler", "demo"])?;
         Ok(())
     })
 }
 
-/// At least two servers, whatever the load, which is not measured here.
+/// An autoscaler that requires at least two pods. The test cluster provides no load metrics.
 fn autoscaler() -> Value {
     json!({
         "apiVersion": "autoscaling/v2",

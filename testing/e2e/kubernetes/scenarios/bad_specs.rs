@@ -1,5 +1,5 @@
-//! Shell. What cannot be is refused when it is applied, with a message that says what to change;
-//! and a resource that nobody can read does not stop the others.
+//! Shell. The API server rejects invalid specs with a message that says what to change, and a
+//! resource that the operator cannot parse does not block the others.
 
 use std::fs;
 use std::path::PathBuf;
@@ -19,7 +19,7 @@ use crate::harness::wait;
 #[test]
 fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
     scenario("bad-specs", |namespace| {
-        // What is refused at its second version exists for a while; it shall not start anything.
+        // A resource whose update is rejected exists briefly, and must not start any pods.
         namespace.kubectl.run(&["create", "quota", "nothing", "--hard=pods=0"])?;
         let files = files_in("crates/crd/tests/bad")?;
         let mut wrong = Vec::new();
@@ -42,7 +42,7 @@ fn every_bad_manifest_is_refused_with_a_remedy() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_resource_that_cannot_be_read_does_not_stop_the_others() -> anyhow::Result<()> {
+fn an_unparsable_resource_does_not_block_the_others() -> anyhow::Result<()> {
     scenario_alone("unreadable", |namespace| {
         let loosened = loosen(namespace)?;
         let broken = Cluster::existing(namespace, "broken");
@@ -50,31 +50,32 @@ fn a_resource_that_cannot_be_read_does_not_stop_the_others() -> anyhow::Result<(
         let cluster = Cluster::start(namespace, "demo", &small(1))?;
         cluster.scale(2)?;
         cluster.wait_settled(2)?;
-        ensure!(broken.get()?["spec"]["storage"] == "much", "the broken one has been mended");
+        ensure!(broken.get()?["spec"]["storage"] == "much", "the broken spec was changed");
         namespace.kubectl.run(&["delete", "kvcluster", "broken", "--timeout=60s"])?;
         Ok(())
     })
 }
 
-/// The comment in the first line, and the documents.
+/// Returns the comment on a file's first line, and the file's YAML documents.
 fn documents(file: &PathBuf) -> anyhow::Result<(String, Vec<String>)> {
     let text = fs::read_to_string(file)?;
     let says = text.lines().next().and_then(|line| line.strip_prefix("# "));
-    let says = says.context("the first line is no comment")?.to_owned();
+    let says = says.context("the first line is not a comment")?.to_owned();
     Ok((says, text.split("\n---\n").map(ToOwned::to_owned).collect()))
 }
 
-/// All documents but the last are taken, the last is refused.
+/// Checks that all documents but the last are accepted, and that the last is rejected with the
+/// message on the file's first line.
 fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> {
     let (says, documents) = documents(file)?;
     let (bad, earlier) = documents.split_last().context("no document")?;
     for document in earlier {
         let applied = namespace.kubectl.feed(&["apply", "--filename=-"], Some(document));
-        applied.context("what it begins with is refused")?;
+        applied.context("a valid earlier version was refused")?;
         // `kubectl apply` ignores the status, so the operator has to write what a rule needs.
         if document.contains("\n  copies: 0/3") {
             Cluster::existing(namespace, "demo").wait(
-                "it is reported",
+                "the status is written",
                 AVAILABLE_WITHIN,
                 |it| it["status"]["copies"] == "0/3",
             )?;
@@ -86,18 +87,18 @@ fn require_refused(namespace: &Namespace, file: &PathBuf) -> anyhow::Result<()> 
         namespace.kubectl.run(&[&["delete", "kvclusters"], &flags[..]].concat())?;
     }
     let refusal = refusal?;
-    ensure!(refusal.contains(&says), "expected {says:?}, was told: {refusal}");
+    ensure!(refusal.contains(&says), "expected {says:?}, got: {refusal}");
     Ok(())
 }
 
-/// Takes the schema out of the definition until this is dropped, and applies what it would refuse.
+/// Removes the CRD's schema until the guard is dropped, and applies a resource that violates it.
 fn loosen(namespace: &Namespace) -> anyhow::Result<Undo> {
     let kubectl = Kubectl::cluster(namespace.settings);
     let resource = ["customresourcedefinition", DEFINITION];
     let versions = kubectl.get(&resource)?["spec"]["versions"].clone();
     let mut loose = versions.clone();
     let schema = &mut loose[0]["schema"]["openAPIV3Schema"];
-    // Rules over the whole name fields that are not known then.
+    // The top-level validation rules refer to fields that the loose schema lacks.
     schema["x-kubernetes-validations"] = json!([]);
     schema["properties"]["spec"] =
         json!({ "type": "object", "x-kubernetes-preserve-unknown-fields": true });
@@ -110,9 +111,9 @@ fn loosen(namespace: &Namespace) -> anyhow::Result<Undo> {
         kubectl.patch(&resource, &json!({ "metadata": { "managedFields": others } }))
     };
     set(&loose)?;
-    let loosened = Undo::new("the schema is not back", move || set(&versions));
-    // It takes effect a little later.
-    wait::until("anything is taken", Duration::from_secs(30), || {
+    let loosened = Undo::new("cannot restore the schema", move || set(&versions));
+    // The API server picks up the new schema asynchronously.
+    wait::until("the invalid spec is accepted", Duration::from_secs(30), || {
         Cluster::apply(namespace, "broken", &json!({ "storage": "much" }))
     })?;
     Ok(loosened)

@@ -1,10 +1,10 @@
-//! Shell. Random numbers of servers from 1 to 9, one after the other and often before the last
-//! change is done, under load, while the operator is killed now and then.
+//! Shell. Scales a cluster under load to random sizes from 1 to 9 shards, often before the previous
+//! change has finished, and occasionally kills the operator.
 //!
 //! | variable | meaning |
 //! |---|---|
-//! | `RINGKV_CHAOS_LOOPS` | so many loops instead of one |
-//! | `RINGKV_CHAOS_SEED` | the choices of an earlier run again; each run prints its own |
+//! | `RINGKV_CHAOS_LOOPS` | the number of loops (default: 1) |
+//! | `RINGKV_CHAOS_SEED` | the seed of a run to reproduce; each run prints its seed |
 
 use std::time::{Duration, Instant};
 
@@ -19,17 +19,17 @@ use crate::harness::namespace::scenario_alone;
 use crate::harness::operator;
 
 const MAX_SERVERS: u32 = 9;
-/// No further change is begun in a loop after that time, or after so many.
+/// A loop starts no further change after this time, or after `MAX_CHANGES` changes.
 const LOOP_FOR: Duration = Duration::from_secs(75);
 const MAX_CHANGES: u32 = 12;
 const LOAD: Settings = Settings { keys: 6_000, value_bytes: 200, rate: 400 };
 
 #[test]
-fn random_numbers_of_servers_under_load() -> anyhow::Result<()> {
+fn random_scaling_under_load() -> anyhow::Result<()> {
     let seed = number("RINGKV_CHAOS_SEED")?.unwrap_or_else(unix_ms);
     let loops = number("RINGKV_CHAOS_LOOPS")?.unwrap_or(1);
     scenario_alone("chaos", |namespace| {
-        println!("    seed {seed}; again: RINGKV_CHAOS_SEED={seed} RINGKV_CHAOS_LOOPS={loops}");
+        println!("    seed {seed}; rerun: RINGKV_CHAOS_SEED={seed} RINGKV_CHAOS_LOOPS={loops}");
         let mut random = Random::new(seed);
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         for number in 1..=loops {
@@ -39,7 +39,7 @@ fn random_numbers_of_servers_under_load() -> anyhow::Result<()> {
     })
 }
 
-/// Any number, several times; then one that is waited for, with exactly its volumes.
+/// Scales to several random sizes, then waits for the last and checks that only its PVCs remain.
 fn one_loop(cluster: &Cluster, random: &mut Random) -> anyhow::Result<()> {
     let load = Load::start(cluster, LOAD, None)?;
     let began = Instant::now();
@@ -52,7 +52,7 @@ fn one_loop(cluster: &Cluster, random: &mut Random) -> anyhow::Result<()> {
         cluster.scale(servers)?;
         story.push(servers.to_string());
         match random.below(4) {
-            // The next change comes at once.
+            // Start the next change immediately.
             0 => {}
             1 => {
                 operator::kill(cluster.settings)?;
@@ -65,7 +65,7 @@ fn one_loop(cluster: &Cluster, random: &mut Random) -> anyhow::Result<()> {
     cluster.scale(servers)?;
     cluster.wait_settled(servers)?;
     cluster.wait_claims(0..servers)?;
-    println!("    {}, and at last {servers}, in {:.0?}", story.join(", "), began.elapsed());
+    println!("    {}, and finally {servers}, in {:.0?}", story.join(", "), began.elapsed());
     load.finish().map(drop)
 }
 
@@ -75,5 +75,5 @@ fn number_of_servers(random: &mut Random) -> anyhow::Result<usize> {
 
 fn number(variable: &str) -> anyhow::Result<Option<u64>> {
     let Ok(text) = std::env::var(variable) else { return Ok(None) };
-    text.parse().map(Some).with_context(|| format!("{variable}={text} is no number"))
+    text.parse().map(Some).with_context(|| format!("{variable}={text} is not a number"))
 }

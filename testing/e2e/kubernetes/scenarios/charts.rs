@@ -1,5 +1,5 @@
-//! Shell. The charts: lint, what they render for each set of values, upgrades from earlier
-//! releases, a cluster by the chart with its own test, and the health check for Argo CD.
+//! Shell. Tests of the Helm charts: linting, rendering each set of values, upgrades from earlier
+//! releases, `helm test`, and the Argo CD health check.
 
 use std::process::Command;
 
@@ -16,11 +16,11 @@ use crate::harness::settings::{files_in, root};
 const CHARTS: [&str; 2] = ["ringkv", "kvcluster"];
 /// The commits of earlier releases, whose operator Deployment has the strategy `Recreate`.
 const RELEASES: [&str; 2] = ["dfd6aa0", "6987668"];
-/// Kinds that only the Prometheus operator knows.
+/// Marks manifests that need the Prometheus operator's CRDs.
 const MONITORING: &str = "apiVersion: monitoring.coreos.com/";
 
 #[test]
-fn charts_are_clean_and_render_what_the_server_takes() -> anyhow::Result<()> {
+fn charts_are_clean_and_render_valid_manifests() -> anyhow::Result<()> {
     scenario("charts", |namespace| {
         for chart in CHARTS {
             let path = format!("charts/{chart}");
@@ -38,7 +38,7 @@ fn charts_are_clean_and_render_what_the_server_takes() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_cluster_by_the_chart_passes_its_test() -> anyhow::Result<()> {
+fn a_cluster_installed_by_the_chart_passes_helm_test() -> anyhow::Result<()> {
     scenario("kvcluster-chart", |namespace| {
         let settings = namespace.settings;
         let release = ["demo", "charts/kvcluster", "--namespace", &namespace.name];
@@ -52,7 +52,7 @@ fn a_cluster_by_the_chart_passes_its_test() -> anyhow::Result<()> {
         ensure!(has_condition(&installed, "Ready", "True"), "after --wait: {installed}");
         require_argo_cd_health(&cluster, &installed)?;
         helm(settings, &["test", "demo", "--namespace", &namespace.name, "--timeout", "90s"])?;
-        // An upgrade leaves alone what somebody else has set and the values do not mention.
+        // An upgrade must preserve fields that another manager set and the values omit.
         cluster.patch_spec(&json!({ "paused": true }))?;
         helm(settings, &[&["upgrade", "--set=replicas=2"], &release[..], &values, &set].concat())?;
         let spec = &cluster.get()?["spec"];
@@ -70,7 +70,7 @@ fn the_operator_chart_upgrades_from_earlier_releases() -> anyhow::Result<()> {
         let Namespace { settings, name, kubectl, .. } = namespace;
         let (repository, tag) = settings.image.rsplit_once(':').context("the image has no tag")?;
         let image = format!("--set-string=image.repository={repository},image.tag={tag}");
-        // Nothing cluster-wide, which belongs to the operator that the scenarios share.
+        // Install nothing cluster-scoped, because the shared operator owns those objects.
         let values = format!(
             "--set=watchNamespaces={{{name}}},crds.enabled=false,admissionPolicy.enabled=false"
         );
@@ -95,8 +95,8 @@ fn the_operator_chart_upgrades_from_earlier_releases() -> anyhow::Result<()> {
     })
 }
 
-/// Runs the health check for Argo CD as a script of the cluster, since both have Lua 5.1: on a
-/// resource that is ready, and on others.
+/// Tests the Argo CD health check on a ready resource and on synthetic ones. It runs as an EVAL
+/// script in the cluster, since ringkv and Argo CD both embed Lua 5.1.
 fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::Result<()> {
     let patch = std::fs::read_to_string(root().join("charts/ringkv/argocd-health.yaml"))?;
     let (_, check) = patch.split_once("ringkv.dev_KvCluster: |").context("no health check")?;
@@ -135,7 +135,7 @@ fn require_argo_cd_health(cluster: &Cluster, ready_resource: &Value) -> anyhow::
     cluster.require_answers(&cases.each_ref().map(|(command, health)| (command.as_str(), *health)))
 }
 
-/// Requires that the API server takes everything that the chart renders for these values.
+/// Checks that the API server accepts everything that the chart renders for these values.
 fn require_taken(namespace: &Namespace, path: &str, values: &str) -> anyhow::Result<()> {
     let arguments = ["template", "demo", path, "--namespace", &namespace.name, "--values", values];
     let rendered = helm(namespace.settings, &arguments)?;
@@ -153,7 +153,7 @@ fn require_taken(namespace: &Namespace, path: &str, values: &str) -> anyhow::Res
     if !text.contains("kind: ") {
         return Ok(());
     }
-    // A Role may be for a namespace that the values name, so the manifests say which.
+    // The values may put Roles into other namespaces, so do not pass `--namespace`.
     let kubectl = crate::harness::kubectl::Kubectl::cluster(namespace.settings);
     kubectl.feed(&apply, Some(&text)).map(drop).with_context(|| values.to_owned())
 }

@@ -1,5 +1,5 @@
-//! Shell. Clusters with three copies on bad days and under planned work. Applications say what
-//! users notice, and a load judges every read.
+//! Shell. Replicated clusters under failures and planned maintenance. Sample applications measure
+//! what users would notice, while a load generator verifies every read.
 
 mod claims;
 mod crowding;
@@ -23,39 +23,40 @@ use crate::harness::load::{self, Load};
 use crate::harness::namespace::Namespace;
 use crate::harness::{nodes, operator};
 
-/// The least `replaceAfterSeconds` that the resource allows.
+/// The smallest `replaceAfterSeconds` that the CRD allows.
 const REPLACE_AFTER_SECONDS: u64 = 10;
-/// Operations a second of the load.
+/// The load's operations per second.
 const RATE: u32 = 300;
-/// The same where all keys may be unavailable for a minute: the load lists only so many errors.
+/// The rate for scenarios in which all keys may be unavailable for a minute, because the load's
+/// report holds a limited number of errors.
 const LOW_RATE: u32 = 100;
 
 /// How a volume behaves when its pod is rescheduled.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Volumes {
-    /// It stays on its node, as on kind or with local disks.
+    /// The volume stays on its node, as on kind or with local disks.
     NodeBound,
-    /// It follows the pod, as a network disk does.
+    /// The volume follows the pod, as a network disk does.
     Networked,
 }
 
-/// A cluster with clients.
+/// A cluster under test, with its clients.
 struct Stage {
     cluster: Cluster,
     applications: Applications,
     load: Load,
-    /// The node of the operator, on which all clients come in.
+    /// The operator's node, through which all clients connect.
     quiet: String,
-    /// `address:port` of the routers there.
+    /// The routers' NodePort on that node, as `address:port`.
     address: String,
     servers: usize,
     /// When the last lap ended.
     since_ms: u64,
-    /// Of a long run: goals that were missed.
+    /// Pauses that exceeded their goal. Recorded only in long runs.
     missed: Vec<String>,
 }
 
-/// Three servers with three copies.
+/// Returns the spec of three shards with three replicas each.
 fn spec(namespace: &Namespace) -> Value {
     let mut storage = json!({ "size": "20Gi" });
     if namespace.settings.own_cluster && !namespace.settings.is_long {
@@ -65,8 +66,8 @@ fn spec(namespace: &Namespace) -> Value {
     json!({ "replicas": 3, "copies": 3, "storage": storage, "router": router })
 }
 
-/// The same with the shortest timer, on volumes of that kind if the cluster is known to have them.
-/// Its one router is on the operator's node, which these scenarios keep alive.
+/// Like [`spec`], with the shortest replacement timer and the given kind of volumes, or `None` if
+/// the cluster lacks them. The only router runs on the operator's node, which stays up.
 fn healing_spec(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<Option<Value>> {
     let settings = namespace.settings;
     let class = match volumes {
@@ -103,31 +104,31 @@ impl Stage {
         Ok(Self { cluster, applications, load, quiet, address, servers, since_ms, missed })
     }
 
-    /// Asks for four servers in the place of three, or the other way round.
+    /// Scales from three shards to four, or back.
     fn rescale(&mut self) -> anyhow::Result<()> {
         self.servers = if self.servers == 3 { 4 } else { 3 };
         self.cluster.scale(self.servers)
     }
 
-    /// Waits until all is as specified.
+    /// Waits until the cluster and its routers match the spec.
     fn settle(&self) -> anyhow::Result<Value> {
         self.cluster.wait_routers()?;
         self.cluster.wait_settled(self.servers)
     }
 
-    /// The same, with each server's copies on three machines.
+    /// Like [`Self::settle`], but also waits until each shard's replicas are on three nodes.
     fn settle_apart(&self) -> anyhow::Result<Value> {
         self.cluster.wait_condition("Spread", "True", SETTLED_WITHIN)?;
         self.settle()
     }
 
-    /// Requires that all keys are answered again, after something that may have failed requests.
+    /// Checks that all shards serve again after a fault that may have failed requests.
     fn survive(&mut self, what: &str, goal: Duration) -> anyhow::Result<()> {
         self.lap(what, Victim::Everything, goal).map(drop)
     }
 
-    /// Requires that no application has seen an error. The load does not connect again by itself
-    /// where a router ends.
+    /// Checks that no application has seen an error. The load may see connection errors, because it
+    /// does not retry when a router stops.
     fn notice_nothing(&mut self, what: &str, goal: Duration) -> anyhow::Result<()> {
         let errors = self.lap(what, Victim::Router, goal)?;
         ensure!(errors.is_empty(), "{what}: {errors:#?}");
@@ -151,7 +152,7 @@ impl Stage {
         Ok(())
     }
 
-    /// Requires that nothing was lost or stale.
+    /// Checks that no write was lost, no read was stale, and no pause exceeded its goal.
     fn finish(self) -> anyhow::Result<()> {
         self.applications.finish()?;
         self.load.finish()?;

@@ -1,5 +1,5 @@
-//! Shell. A node without a network takes its own ranges away and no others, with clear errors after
-//! a bounded wait; they answer again when it is back.
+//! Shell. A disconnected node makes only its own ranges unavailable. Clients get clear errors after
+//! a bounded wait, and the ranges recover when the node is reconnected.
 
 use anyhow::{Context, ensure};
 use e2e::client_error::ErrorKind;
@@ -13,30 +13,30 @@ use crate::harness::load::{Load, Settings};
 use crate::harness::namespace::scenario_alone;
 use crate::harness::nodes;
 
-/// The longest that a client may wait for an error of a server that is away.
+/// The longest that a client may wait for an error from an unreachable shard.
 const REFUSED_WITHIN_MS: u64 = 20_000;
 
 #[test]
-fn a_node_that_is_cut_off_takes_its_own_ranges_away() -> anyhow::Result<()> {
+fn a_disconnected_node_affects_only_its_own_ranges() -> anyhow::Result<()> {
     scenario_alone("cut-off", |namespace| {
-        if !namespace.settings.can_break_nodes("a node is cut off") {
+        if !namespace.settings.can_break_nodes("a node is disconnected") {
             return Ok(());
         }
         let nodes = nodes::names(namespace.settings)?;
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let servers = cluster.pods("node")?;
         let routers = cluster.pods("router")?;
-        // A node with a server, if possible without a router; the load is elsewhere.
+        // Pick a node with a storage pod and, if possible, no router. The load runs elsewhere.
         let has_router = |node: &str| routers.values().any(|pod| node_of(pod) == node);
-        // Not that of the operator, which could tell nobody then.
+        // Avoid the operator's node, or the status could not be updated.
         let operator = crate::harness::operator::wait_ready(namespace.settings)?;
         let others = || servers.values().filter(|pod| node_of(pod) != node_of(&operator));
         let victim = others()
             .find(|pod| !has_router(node_of(pod)))
             .or_else(|| others().next())
-            .context("there is no server apart from the operator")?;
+            .context("every storage pod is on the operator's node")?;
         let (victim, node) = (crate::harness::pod::name(victim).to_owned(), node_of(victim));
-        let quiet = nodes.iter().find(|other| *other != node).context("there is one node only")?;
+        let quiet = nodes.iter().find(|other| *other != node).context("there is only one node")?;
         let mut load = Load::start(&cluster, Settings::default(), Some(quiet))?;
 
         let began = unix_ms();
@@ -53,13 +53,13 @@ fn a_node_that_is_cut_off_takes_its_own_ranges_away() -> anyhow::Result<()> {
         }
         let errors = load.finish()?.errors;
         let refusals: Vec<_> = errors.iter().filter(|it| it.kind == ErrorKind::TryAgain).collect();
-        ensure!(!refusals.is_empty(), "no key was refused: was the node cut off?");
-        // A router that was cut off, too, could answer only when it was back.
+        ensure!(!refusals.is_empty(), "no key was refused: was the node disconnected?");
+        // A router on the disconnected node could reply only after it was reconnected.
         let bounded = refusals.iter().filter(|e| !has_router(node) || e.called_ms > isolated_ms);
         let waits = bounded.map(|error| error.answered_ms.saturating_sub(error.called_ms));
         let slowest = waits.max().unwrap_or_default();
-        ensure!(slowest <= REFUSED_WITHIN_MS, "an error of {victim} took {slowest} ms");
-        println!("    errors of {victim} came within {slowest} ms");
+        ensure!(slowest <= REFUSED_WITHIN_MS, "an error for {victim} took {slowest} ms");
+        println!("    errors for {victim} arrived within {slowest} ms");
         Ok(())
     })
 }

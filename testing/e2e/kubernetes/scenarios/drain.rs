@@ -1,5 +1,5 @@
-//! Shell. `kubectl drain` of a node under load: disruption budgets are respected and nothing is
-//! lost. The servers are spread over the nodes to begin with.
+//! Shell. `kubectl drain` under load respects the disruption budgets and loses nothing. Also checks
+//! that the pods are spread over the nodes initially.
 
 use std::collections::BTreeSet;
 
@@ -27,7 +27,7 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
         let cluster = Cluster::start(namespace, "demo", &small(servers))?;
         let places = cluster.pods("node")?;
         let spread: BTreeSet<&str> = places.values().map(node_of).collect();
-        ensure!(spread.len() == servers, "the servers are not spread: {spread:?}");
+        ensure!(spread.len() == servers, "the storage pods are not spread: {spread:?}");
         let routers = cluster.pods("router")?;
         let spread: BTreeSet<&str> = routers.values().map(node_of).collect();
         ensure!(spread.len() == routers.len(), "the routers are not spread: {spread:?}");
@@ -37,8 +37,8 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
         let began = unix_ms();
         let node = nodes::drain(namespace.settings, drained)?;
         let left = cluster.pods("node")?.values().filter(|pod| node_of(pod) == drained).count();
-        ensure!(left == 0, "{left} servers are left on the drained node");
-        // A volume that cannot follow waits for its node.
+        ensure!(left == 0, "{left} storage pods are left on the drained node");
+        // Uncordon first, because a pod with a node-bound volume waits for its node.
         drop(node);
         cluster.wait_settled(servers)?;
         cluster.wait_routers()?;
@@ -53,7 +53,7 @@ fn a_node_is_drained_under_load() -> anyhow::Result<()> {
     })
 }
 
-/// The node of a pod.
+/// Returns the name of a pod's node, or an empty string if it is unscheduled.
 pub(super) fn node_of(pod: &Value) -> &str {
     pod["spec"]["nodeName"].as_str().unwrap_or_default()
 }

@@ -1,4 +1,4 @@
-//! Shell. The manifests in `examples/`: all of them are taken, and those that fit run.
+//! Shell. The API server accepts every manifest in `examples/`, and those that fit are run.
 
 use anyhow::ensure;
 
@@ -6,11 +6,11 @@ use crate::harness::cluster::{AVAILABLE_WITHIN, Cluster};
 use crate::harness::namespace::scenario;
 use crate::harness::settings::files_in;
 
-/// What is too large for a small machine, and only tried.
+/// Examples that are too large for a small machine, and get only a dry run.
 const TOO_LARGE: [&str; 1] = ["production.yaml"];
 
 #[test]
-fn examples_are_taken_and_run() -> anyhow::Result<()> {
+fn examples_are_accepted_and_run() -> anyhow::Result<()> {
     scenario("examples", |namespace| {
         for file in files_in("examples")? {
             let path = file.display().to_string();
@@ -18,7 +18,7 @@ fn examples_are_taken_and_run() -> anyhow::Result<()> {
             let apply = ["apply", "--validate=strict", "--filename", &path];
             namespace.kubectl.run(&[&apply[..], &["--dry-run=server"]].concat())?;
             if TOO_LARGE.contains(&name.as_str()) {
-                println!("    {name}: taken, and too large to run here");
+                println!("    {name}: accepted, but too large to run here");
                 continue;
             }
             namespace.kubectl.run(&apply)?;
@@ -34,7 +34,7 @@ fn examples_are_taken_and_run() -> anyhow::Result<()> {
     })
 }
 
-/// Requires that clients come in, with the password where the cluster has one and not without it.
+/// Checks that clients can connect, and that a password is enforced if the cluster has one.
 fn require_access(cluster: &Cluster) -> anyhow::Result<()> {
     let auth = cluster.get()?["spec"]["auth"].clone();
     if auth.is_null() {
@@ -46,7 +46,7 @@ fn require_access(cluster: &Cluster) -> anyhow::Result<()> {
     let secret = auth["existingSecret"].as_str().unwrap_or(&generated);
     let template = "--template={{ .data.password | base64decode }}";
     let password = cluster.kubectl.run(&["get", "secret", secret, template])?;
-    ensure!(password.len() >= 16, "a password of {} characters", password.len());
+    ensure!(password.len() >= 16, "the password has only {} characters", password.len());
     let auth = format!("AUTH {password}");
     cluster.require_answers(&[(&auth, "OK"), ("SET a 1", "OK"), ("GET a", "1")])
 }

@@ -1,5 +1,5 @@
-//! Shell. The replicas of the StatefulSet belong to the operator: the policy refuses everybody
-//! else, and without the policy the operator undoes it, and nothing is lost.
+//! Shell. Only the operator may scale the StatefulSet. The admission policy refuses everyone else,
+//! and without the policy the operator reverts the change without losing data.
 
 use std::time::Duration;
 
@@ -18,15 +18,15 @@ use crate::harness::undo::Undo;
 use crate::harness::{operator, settings, wait};
 
 const BINDING: &str = "validatingadmissionpolicybinding";
-/// How long the API server may take to know a policy, or to forget it.
+/// Time for the API server to pick up a new or deleted policy.
 const KNOWN_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
-fn nobody_but_the_operator_changes_the_statefulset() -> anyhow::Result<()> {
+fn only_the_operator_can_scale_the_statefulset() -> anyhow::Result<()> {
     scenario_alone("guards", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let scale = ["scale", "statefulset/demo", "--replicas=1"];
-        let refusal = wait::until("the policy is known", KNOWN_WITHIN, || {
+        let refusal = wait::until("the policy is enforced", KNOWN_WITHIN, || {
             namespace.kubectl.refused(&scale, None)
         })?;
         require_remedy(&refusal)?;
@@ -39,7 +39,7 @@ fn nobody_but_the_operator_changes_the_statefulset() -> anyhow::Result<()> {
         let began = unix_ms();
         let generation = generation(&cluster)?;
         let binding = unbind(namespace.settings)?;
-        wait::until("without the policy it is taken", KNOWN_WITHIN, || {
+        wait::until("scaling succeeds without the policy", KNOWN_WITHIN, || {
             namespace.kubectl.run(&scale)
         })?;
         wait_undone(&cluster, generation + 2)?;
@@ -52,27 +52,27 @@ fn nobody_but_the_operator_changes_the_statefulset() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_person_can_pause_the_operator_and_break_the_glass() -> anyhow::Result<()> {
+fn a_user_can_pause_the_operator_and_override_the_policy() -> anyhow::Result<()> {
     scenario("break-glass", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(2))?;
         cluster.require_answers(&[("SET a 1", "OK"), ("SET b 2", "OK")])?;
         cluster.patch_spec(&json!({ "paused": true }))?;
         cluster.scale(3)?;
-        cluster.wait("it has seen that it is paused", KNOWN_WITHIN, |resource| {
+        cluster.wait("the status reports the pause", KNOWN_WITHIN, |resource| {
             let seen = &resource["status"]["observedGeneration"];
             *seen == resource["metadata"]["generation"]
                 && condition(resource, "Progressing").is_some_and(|it| it["reason"] == "Paused")
         })?;
-        ensure!(cluster.pods("node")?.len() == 2, "it scales although it is paused");
+        ensure!(cluster.pods("node")?.len() == 2, "the operator scaled a paused cluster");
         let annotation = json!({ "ringkv.dev/break-glass": "true" });
         let patch = json!({
             "metadata": { "annotations": annotation },
             "spec": { "replicas": 1 },
         });
         namespace.kubectl.patch(&["statefulset", "demo"], &patch)?;
-        wait::until("the server is gone", KNOWN_WITHIN, || {
+        wait::until("the storage pod is gone", KNOWN_WITHIN, || {
             let servers = cluster.pods("node")?.len();
-            ensure!(servers == 1, "{servers} servers");
+            ensure!(servers == 1, "{servers} storage pods");
             Ok(())
         })?;
         cluster.patch_spec(&json!({ "paused": false }))?;
@@ -87,14 +87,14 @@ fn require_remedy(refusal: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// How often the StatefulSet was changed.
+/// Returns the StatefulSet's generation.
 fn generation(cluster: &Cluster) -> anyhow::Result<u64> {
     let set = cluster.kubectl.get(&["statefulset", "demo"])?;
-    set["metadata"]["generation"].as_u64().context("a StatefulSet has a generation")
+    set["metadata"]["generation"].as_u64().context("the StatefulSet has no generation")
 }
 
 fn wait_undone(cluster: &Cluster, generation: u64) -> anyhow::Result<()> {
-    wait::until("the operator undoes it", KNOWN_WITHIN, || {
+    wait::until("the operator reverts the change", KNOWN_WITHIN, || {
         let set = cluster.kubectl.get(&["statefulset", "demo"])?;
         let is_newer = set["metadata"]["generation"].as_u64() >= Some(generation);
         ensure!(is_newer && set["spec"]["replicas"] == 3, "{}", set["spec"]["replicas"]);
@@ -102,16 +102,16 @@ fn wait_undone(cluster: &Cluster, generation: u64) -> anyhow::Result<()> {
     })
 }
 
-/// Takes the binding of the policy away until this is dropped.
+/// Deletes the policy's binding until the guard is dropped.
 fn unbind(settings: &'static settings::Settings) -> anyhow::Result<Undo> {
     let kubectl = Kubectl::cluster(settings);
     let selector = format!("app.kubernetes.io/instance={}", operator::RELEASE);
     let bindings = kubectl.list(&[BINDING, "--selector", &selector])?;
-    let mut binding = bindings.into_iter().next().context("the chart made no binding")?;
+    let mut binding = bindings.into_iter().next().context("the chart created no binding")?;
     kubectl.run(&["delete", BINDING, name(&binding)])?;
-    let metadata = binding["metadata"].as_object_mut().context("it has no metadata")?;
+    let metadata = binding["metadata"].as_object_mut().context("no metadata")?;
     for field in ["uid", "resourceVersion", "creationTimestamp", "generation"] {
         metadata.remove(field);
     }
-    Ok(Undo::new("the binding of the policy is not back", move || kubectl.apply(&binding)))
+    Ok(Undo::new("cannot restore the policy binding", move || kubectl.apply(&binding)))
 }

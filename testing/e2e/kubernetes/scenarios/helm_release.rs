@@ -1,5 +1,5 @@
-//! Shell. The life of a cluster that Helm manages: `--wait` tells the truth, and an upgrade neither
-//! conflicts with kubectl nor lowers the replication factor by omission.
+//! Shell. The lifecycle of a Helm-managed cluster: `--wait` reflects real readiness, and an upgrade
+//! neither conflicts with kubectl nor lowers the replication factor by omission.
 
 use anyhow::ensure;
 use serde_json::{Value, json};
@@ -11,11 +11,11 @@ use crate::harness::nodes;
 use crate::harness::pod::has_condition;
 use crate::harness::pool::Pool;
 
-/// A user of the kind that OpenShift assigns to a namespace.
+/// A user ID from the range that OpenShift assigns to a namespace.
 const ARBITRARY_USER: u32 = 1_000_680_000;
 
 #[test]
-fn helm_waits_for_ready_and_an_upgrade_keeps_three_copies() -> anyhow::Result<()> {
+fn helm_waits_for_ready_and_an_upgrade_keeps_the_replication_factor() -> anyhow::Result<()> {
     scenario("helm-release", |namespace| {
         let (cluster, pool) = (Cluster::existing(namespace, "demo"), Pool::of(namespace, &[])?);
         let user = json!({ "runAsUser": ARBITRARY_USER, "fsGroup": ARBITRARY_USER });
@@ -27,7 +27,7 @@ fn helm_waits_for_ready_and_an_upgrade_keeps_three_copies() -> anyhow::Result<()
             "router": { "replicas": 1, "securityContext": user },
         });
         let installed = run(namespace, "install", &values, &["--wait", "--timeout=8s"]);
-        ensure!(installed.is_err(), "helm succeeded although no server has a node");
+        ensure!(installed.is_err(), "helm succeeded although no storage pod is scheduled");
         cluster.wait_condition("Ready", "False", SETTLED_WITHIN)?;
         nodes::names(namespace.settings)?.iter().try_for_each(|node| pool.add(node))?;
         run(namespace, "upgrade", &values, &["--wait", "--timeout=120s"])?;

@@ -1,5 +1,5 @@
-//! Shell. A new image under load: one server at a time, and a broken one stops the roll until the
-//! image is corrected.
+//! Shell. Rolling image updates replace one storage pod at a time. A broken image halts the rollout
+//! until it is corrected.
 
 use std::time::Duration;
 
@@ -17,11 +17,11 @@ use crate::harness::wait;
 use crate::harness::watch::{Watch, require_one_by_one};
 
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
-/// An image that is nowhere.
+/// An image that does not exist.
 pub(super) const BROKEN: &str = "localhost/ringkv-that-is-nowhere:1";
 
 #[test]
-fn an_image_rolls_one_server_at_a_time() -> anyhow::Result<()> {
+fn an_image_rolls_one_pod_at_a_time() -> anyhow::Result<()> {
     scenario("image-roll", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let mut load = Load::start(&cluster, Settings::default(), None)?;
@@ -42,18 +42,18 @@ fn an_image_rolls_one_server_at_a_time() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_broken_image_takes_one_server_and_can_be_corrected() -> anyhow::Result<()> {
+fn a_broken_image_affects_one_pod_and_can_be_corrected() -> anyhow::Result<()> {
     scenario("broken-image", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &small(3))?;
         let image = namespace.settings.image.clone();
         let watch = Watch::servers(&cluster)?;
         cluster.patch_spec(&json!({ "image": BROKEN }))?;
-        let broken = wait::until("a server has the broken image", NOTICED_WITHIN, || {
+        let broken = wait::until("a storage pod has the broken image", NOTICED_WITHIN, || {
             let pods = cluster.pods("node")?;
             let broken = pods.iter().find(|(_, pod)| image_of(pod) == BROKEN && !is_ready(pod));
-            broken.map(|(name, _)| name.clone()).context("none has")
+            broken.map(|(name, _)| name.clone()).context("no such pod")
         })?;
-        cluster.wait("the trouble is named", NOTICED_WITHIN, |resource| {
+        cluster.wait("a condition names the pod", NOTICED_WITHIN, |resource| {
             resource["status"]["conditions"].to_string().contains(&broken)
         })?;
         cluster.patch_spec(&json!({ "image": image }))?;
@@ -64,9 +64,9 @@ fn a_broken_image_takes_one_server_and_can_be_corrected() -> anyhow::Result<()> 
     })
 }
 
-/// Waits until every server runs that image.
+/// Waits until every storage pod is ready and runs `image`.
 pub(super) fn wait_image(cluster: &Cluster, image: &str) -> anyhow::Result<()> {
-    wait::until("every server has the image", SETTLED_WITHIN, || {
+    wait::until("every storage pod runs the image", SETTLED_WITHIN, || {
         let pods = cluster.pods("node")?;
         let images: Vec<_> = pods.values().map(|pod| (image_of(pod), is_ready(pod))).collect();
         let all = images.iter().all(|(of, is_ready)| of == image && *is_ready);

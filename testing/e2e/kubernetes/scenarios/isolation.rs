@@ -1,5 +1,5 @@
-//! Shell. Clusters in two namespaces do not see each other, and the chart for one namespace needs
-//! nothing of the whole cluster.
+//! Shell. Clusters in different namespaces are independent, and a namespaced installation of the
+//! chart needs no cluster-wide permissions.
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::harness::operator;
 use crate::harness::undo::Undo;
 
 #[test]
-fn two_namespaces_do_not_see_each_other() -> anyhow::Result<()> {
+fn clusters_in_two_namespaces_are_independent() -> anyhow::Result<()> {
     scenario("isolation-a", |ours| {
         let theirs = Namespace::create(ours.settings, "isolation-b")?;
         let (mine, yours) =
@@ -36,7 +36,7 @@ fn id(cluster: &Cluster) -> anyhow::Result<Value> {
 }
 
 #[test]
-fn the_chart_for_one_namespace_needs_no_cluster_role() -> anyhow::Result<()> {
+fn a_namespaced_installation_needs_no_cluster_role() -> anyhow::Result<()> {
     scenario_alone("one-namespace", |namespace| {
         let outside = Namespace::create(namespace.settings, "elsewhere")?;
         operator::uninstall(namespace.settings)?;
@@ -53,7 +53,7 @@ fn the_chart_for_one_namespace_needs_no_cluster_role() -> anyhow::Result<()> {
         cluster.scale(2)?;
         cluster.wait_settled(2)?;
         let status = &ignored.get()?["status"];
-        ensure!(status["conditions"].is_null(), "it looks after another namespace: {status}");
+        ensure!(status["conditions"].is_null(), "an unwatched namespace was reconciled: {status}");
         cluster.delete()?;
         drop(installed);
         operator::ensure(namespace.settings)?;
@@ -62,10 +62,10 @@ fn the_chart_for_one_namespace_needs_no_cluster_role() -> anyhow::Result<()> {
     })
 }
 
-/// Installs a release that looks after its own namespace only, until this is dropped.
+/// Installs an operator that watches only its own namespace, until the guard is dropped.
 fn install(namespace: &Namespace) -> anyhow::Result<Undo> {
     let (settings, name) = (namespace.settings, namespace.name.clone());
-    let installed = Undo::new("the release is not gone", move || {
+    let installed = Undo::new("cannot uninstall the release", move || {
         let uninstall = ["uninstall", operator::RELEASE, "--namespace", &name, "--wait"];
         helm(settings, &uninstall).map(drop)
     });
@@ -78,9 +78,9 @@ fn install(namespace: &Namespace) -> anyhow::Result<Undo> {
     Ok(installed)
 }
 
-/// Requires that the definition is there, which outlives every release.
+/// Checks that the CRD exists. It must outlive every Helm release.
 pub(super) fn require_definition(namespace: &Namespace) -> anyhow::Result<()> {
     let kubectl = Kubectl::cluster(namespace.settings);
     let definition = kubectl.find(&["customresourcedefinition", DEFINITION])?;
-    definition.map(drop).context("the definition is gone")
+    definition.map(drop).context("the CRD is gone")
 }

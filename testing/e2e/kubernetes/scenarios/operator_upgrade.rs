@@ -19,7 +19,7 @@ fn the_operator_is_upgraded_while_its_node_is_dead() -> anyhow::Result<()> {
             return Ok(());
         }
         let upgrade = move |image| operator::upgrade(settings, "charts/ringkv", image);
-        let _back = Undo::new("another operator runs", move || upgrade(&settings.image));
+        let _back = Undo::new("cannot restore the operator", move || upgrade(&settings.image));
         let old = operator::wait_ready(settings)?;
         // What Kubernetes would do after five minutes: the pod is replaced, but stays terminating.
         let _cordoned = nodes::cordon(settings, node_of(&old))?;
@@ -27,7 +27,7 @@ fn the_operator_is_upgraded_while_its_node_is_dead() -> anyhow::Result<()> {
         let kubectl = Kubectl::of(settings, operator::NAMESPACE);
         kubectl.run(&["delete", "pod", pod::name(&old), "--wait=false"])?;
         wait::until("the operator is replaced", AVAILABLE_WITHIN, || {
-            ensure!(operator::pods(settings)?.iter().any(pod::is_ready), "none is ready");
+            ensure!(operator::pods(settings)?.iter().any(pod::is_ready), "no pod is ready");
             Ok(())
         })?;
 

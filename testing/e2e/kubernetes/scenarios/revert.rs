@@ -1,5 +1,5 @@
-//! Shell. Changes of mind: a scale-down taken back half-way, nine corrected to four at once, and a
-//! scale to the size that there is.
+//! Shell. Reverted and redundant scaling: a scale-down cancelled midway, a scale-up that is
+//! corrected immediately, and scaling to the current size.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ const BYTES_PER_SECOND: u32 = 60_000;
 const LOAD: Settings = Settings { keys: 6_000, value_bytes: 400, rate: 400 };
 
 #[test]
-fn changes_are_taken_back() -> anyhow::Result<()> {
+fn scaling_can_be_reverted() -> anyhow::Result<()> {
     scenario("revert", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &slow(4, BYTES_PER_SECOND))?;
         let load = Load::start(&cluster, LOAD, None)?;
@@ -24,10 +24,10 @@ fn changes_are_taken_back() -> anyhow::Result<()> {
 
         cluster.scale(2)?;
         let half = cluster.wait_moving()?;
-        println!("    taken back at {}", half["status"]["rebalance"]);
+        println!("    reverting at {}", half["status"]["rebalance"]);
         cluster.scale(4)?;
         cluster.wait_settled(4)?;
-        ensure!(uids(&cluster)? == before, "a pod was replaced though the change was taken back");
+        ensure!(uids(&cluster)? == before, "a pod was replaced although the change was reverted");
 
         cluster.scale(9)?;
         cluster.scale(4)?;
@@ -40,7 +40,7 @@ fn changes_are_taken_back() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_scale_to_the_present_size_writes_nothing() -> anyhow::Result<()> {
+fn scaling_to_the_current_size_writes_nothing() -> anyhow::Result<()> {
     scenario_alone("same-size", |namespace| {
         let cluster = Cluster::start(namespace, "demo", &super::small(2))?;
         let mut before = versions(&cluster)?;
@@ -48,8 +48,8 @@ fn a_scale_to_the_present_size_writes_nothing() -> anyhow::Result<()> {
         cluster.scale(2)?;
         let applied = cluster.get()?["spec"].clone();
         cluster.patch_spec(&applied)?;
-        // A label makes the operator look: it has the change behind it when it has looked once
-        // more.
+        // A new label triggers a reconcile. Once that completes, the operator has seen the changes
+        // above.
         let looks = operator::reconciles(cluster.settings)?;
         cluster.kubectl.run(&["label", "kvcluster", "demo", "seen=yes"])?;
         operator::wait_looked(cluster.settings, looks)?;
@@ -73,8 +73,8 @@ fn uids(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, String>> {
     Ok(pods.iter().map(|(name, pod)| (name.clone(), uid(pod))).collect())
 }
 
-/// The version of everything that belongs to the cluster, or where others write a status, how
-/// often it was changed apart from that.
+/// Returns a version for each of the cluster's objects: the generation, which ignores status
+/// updates by other controllers, or else the `resourceVersion`.
 fn versions(cluster: &Cluster) -> anyhow::Result<BTreeMap<String, String>> {
     let kinds = "kvclusters,statefulsets,deployments,services,secrets,serviceaccounts,\
         roles,rolebindings,poddisruptionbudgets,networkpolicies,persistentvolumeclaims";

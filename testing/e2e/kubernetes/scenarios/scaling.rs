@@ -1,5 +1,5 @@
-//! Shell. 3 -> 5 -> 2 -> 4 servers under load, while the operator, a router, a source and a target
-//! are killed once each.
+//! Shell. Scales from 3 to 5, 2 and 4 shards under load, while the operator, a router, a handoff
+//! source and a handoff target are each killed once.
 
 use anyhow::{Context, ensure};
 use e2e::history::unix_ms;
@@ -71,7 +71,7 @@ fn kill_router(cluster: &Cluster, load: &mut Load) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Requires that the events tell that it was scaled, and which servers left.
+/// Checks that the events name the shards that joined and left.
 fn require_told(cluster: &Cluster) -> anyhow::Result<()> {
     let events = cluster.events()?;
     for server in ["demo-3", "demo-4"] {
@@ -81,24 +81,23 @@ fn require_told(cluster: &Cluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Requires that no pod was asked to go for good while its server was in the ring or owned
-/// something. A pod that was killed came back, so only the last event of each name counts.
+/// Checks that no pod was deleted while its shard was still in the ring or owned any range.
 fn require_left_with_nothing(pods: &[Event], resource: &[Event]) -> anyhow::Result<()> {
     for name in ["demo-2", "demo-3", "demo-4"] {
-        // From the ending of the five servers: the first time that the pod is asked to go.
+        // The first deletion of this pod, which belongs to the scale-down from five shards.
         let asked = pods.iter().find(|event| {
             pod::name(&event.object) == name
                 && !event.object["metadata"]["deletionTimestamp"].is_null()
         });
         let asked = asked.with_context(|| format!("{name} never left"))?;
         let before = resource.iter().rfind(|event| event.version() < asked.version());
-        let status = &before.context("nothing is known of that time")?.object["status"];
-        ensure!(!is_member(status, name), "{name} was asked to go while in the ring: {status:#}");
+        let status = &before.context("no earlier status")?.object["status"];
+        ensure!(!is_member(status, name), "{name} was deleted while in the ring: {status:#}");
         let server = server(status, name);
         let share = server.map(|server| server["share"].as_str().unwrap_or_default().to_owned());
         ensure!(
             share.as_deref().is_none_or(|share| share.starts_with("0.0")),
-            "{name} was asked to go while it owned {share:?}: {status:#}"
+            "{name} was deleted while it owned {share:?}: {status:#}"
         );
     }
     Ok(())

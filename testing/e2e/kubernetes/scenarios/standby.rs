@@ -1,4 +1,4 @@
-//! Shell. Two operators: one leads, and the other takes over when that one is killed.
+//! Shell. Leader election: a standby operator takes over when the leader is killed.
 
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ const BYTES_PER_SECOND: u32 = 60_000;
 const LOAD: load::Settings = load::Settings { keys: 6_000, value_bytes: 400, rate: 300 };
 
 #[test]
-fn another_operator_takes_over_in_the_middle_of_a_change() -> anyhow::Result<()> {
+fn a_standby_operator_takes_over_during_a_rebalance() -> anyhow::Result<()> {
     scenario_alone("standby", |namespace| {
         let settings = namespace.settings;
         let cluster = Cluster::start(namespace, "demo", &slow(2, BYTES_PER_SECOND))?;
@@ -29,9 +29,9 @@ fn another_operator_takes_over_in_the_middle_of_a_change() -> anyhow::Result<()>
             scale(settings, 1)?;
             operator::wait_ready(settings).map(drop)
         };
-        let _one_again = Undo::new("there are still two operators", one_again);
+        let _one_again = Undo::new("cannot scale the operator back to one", one_again);
         scale(settings, 2)?;
-        wait::until("two operators run", TAKEN_OVER_WITHIN, || {
+        wait::until("two operators are ready", TAKEN_OVER_WITHIN, || {
             let ready = operator::pods(settings)?.iter().filter(|pod| is_ready(pod)).count();
             ensure!(ready == 2, "{ready} are ready");
             Ok(())
@@ -40,9 +40,9 @@ fn another_operator_takes_over_in_the_middle_of_a_change() -> anyhow::Result<()>
         cluster.scale(3)?;
         cluster.wait_moving()?;
         pod::kill(settings, &Kubectl::of(settings, operator::NAMESPACE), &first)?;
-        let next = wait::until("another one leads", TAKEN_OVER_WITHIN, || {
+        let next = wait::until("the standby is the leader", TAKEN_OVER_WITHIN, || {
             let leader = leader(settings)?;
-            ensure!(pod::name(&leader) != pod::name(&first), "the killed one");
+            ensure!(pod::name(&leader) != pod::name(&first), "the killed pod holds the Lease");
             Ok(leader)
         })?;
         println!("    {} was killed, {} leads", pod::name(&first), pod::name(&next));
@@ -51,7 +51,7 @@ fn another_operator_takes_over_in_the_middle_of_a_change() -> anyhow::Result<()>
     })
 }
 
-/// Sets how many operators there are.
+/// Scales the operator's Deployment.
 fn scale(settings: &'static Settings, replicas: usize) -> anyhow::Result<()> {
     let deployment = format!("deployment/{}", operator::RELEASE);
     let replicas = format!("--replicas={replicas}");
@@ -59,12 +59,12 @@ fn scale(settings: &'static Settings, replicas: usize) -> anyhow::Result<()> {
     kubectl.run(&["scale", &deployment, &replicas]).map(drop)
 }
 
-/// The pod that holds the Lease.
+/// Returns the pod that holds the Lease.
 fn leader(settings: &'static Settings) -> anyhow::Result<Value> {
     let leases = Kubectl::of(settings, operator::NAMESPACE).list(&["leases"])?;
     ensure!(leases.len() == 1, "{} leases", leases.len());
     let holder = &leases[0]["spec"]["holderIdentity"];
     let mut pods = operator::pods(settings)?.into_iter();
     let leader = pods.find(|pod| pod["metadata"]["name"] == *holder);
-    leader.with_context(|| format!("{holder} leads, and is no operator"))
+    leader.with_context(|| format!("the Lease holder {holder} is not an operator pod"))
 }

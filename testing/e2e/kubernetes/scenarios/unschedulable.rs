@@ -1,5 +1,5 @@
-//! Shell. A server whose pod finds no node: it is named, blocks nobody, and a scale-down takes it
-//! out again.
+//! Shell. An unschedulable storage pod is named in the status, does not affect the other shards,
+//! and can be removed by scaling down.
 
 use std::time::Duration;
 
@@ -16,11 +16,11 @@ use crate::harness::wait;
 const NOTICED_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
-fn a_pod_that_finds_no_node_leaves_without_blocking() -> anyhow::Result<()> {
+fn an_unschedulable_pod_is_reported_and_can_be_removed() -> anyhow::Result<()> {
     scenario("unschedulable", |namespace| {
         let nodes = nodes::names(namespace.settings)?.len();
         let mut spec = small(nodes);
-        // One server a node, so that the next one finds none.
+        // Allow one storage pod per node, so that the next one is unschedulable.
         spec["node"] = json!({ "affinity": { "podAntiAffinity": {
             "requiredDuringSchedulingIgnoredDuringExecution": [{
                 "topologyKey": "kubernetes.io/hostname",
@@ -33,7 +33,7 @@ fn a_pod_that_finds_no_node_leaves_without_blocking() -> anyhow::Result<()> {
         let cluster = Cluster::start(namespace, "demo", &spec)?;
         cluster.scale(nodes + 1)?;
         let homeless = cluster.server(nodes);
-        wait::until("the pod finds no node", NOTICED_WITHIN, || {
+        wait::until("the pod is unschedulable", NOTICED_WITHIN, || {
             let pod = cluster.pod(&homeless)?;
             ensure!(has_condition(&pod, "PodScheduled", "False"), "{}", pod["status"]);
             Ok(())
@@ -41,7 +41,7 @@ fn a_pod_that_finds_no_node_leaves_without_blocking() -> anyhow::Result<()> {
         cluster.wait("the condition names the pod", NOTICED_WITHIN, |resource| {
             resource["status"]["conditions"].to_string().contains(&homeless)
         })?;
-        ensure!(has_condition(&cluster.get()?, "Available", "True"), "it blocks those that serve");
+        ensure!(has_condition(&cluster.get()?, "Available", "True"), "the cluster is unavailable");
         cluster.require_answers(&[("SET a 1", "OK"), ("GET a", "1")])?;
 
         cluster.scale(nodes)?;

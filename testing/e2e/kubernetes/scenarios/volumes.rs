@@ -1,4 +1,4 @@
-//! Shell. Volumes: they grow where the storage class allows it, and stay or go as the policy says.
+//! Shell. Volumes expand if the storage class allows it, and PVCs follow the retention policy.
 
 use anyhow::{Context, ensure};
 use serde_json::{Value, json};
@@ -10,15 +10,15 @@ use crate::harness::namespace::{Namespace, scenario};
 use crate::harness::wait;
 
 #[test]
-fn volumes_grow_where_the_class_allows_it() -> anyhow::Result<()> {
+fn volumes_expand_if_the_storage_class_allows_it() -> anyhow::Result<()> {
     scenario("growth", |namespace| {
         if !can_grow(namespace)? {
-            println!("    skipped: the volumes of the default storage class cannot grow");
+            println!("    skipped: the default storage class does not allow volume expansion");
             return Ok(());
         }
         let cluster = Cluster::start(namespace, "demo", &small(2))?;
         cluster.patch_spec(&json!({ "storage": { "size": "512Mi" } }))?;
-        wait::until("the volumes have grown", SETTLED_WITHIN, || {
+        wait::until("the volumes are expanded", SETTLED_WITHIN, || {
             let claims = namespace.kubectl.list(&["persistentvolumeclaims"])?;
             let sizes: Vec<&Value> =
                 claims.iter().map(|claim| &claim["status"]["capacity"]["storage"]).collect();
@@ -26,7 +26,7 @@ fn volumes_grow_where_the_class_allows_it() -> anyhow::Result<()> {
             Ok(())
         })?;
         cluster.wait_settled(2)?;
-        // What joins later has the new size, too.
+        // Pods that join later get the new size too.
         cluster.scale(3)?;
         cluster.wait_settled(3)?;
         let claim = namespace.kubectl.get(&["persistentvolumeclaim", "data-demo-2"])?;
@@ -37,7 +37,7 @@ fn volumes_grow_where_the_class_allows_it() -> anyhow::Result<()> {
 }
 
 #[test]
-fn volumes_stay_or_go_as_the_policy_says() -> anyhow::Result<()> {
+fn pvcs_follow_the_retention_policy() -> anyhow::Result<()> {
     scenario("retention", |namespace| {
         let mut spec = small(2);
         spec["pvcRetentionPolicy"] = json!({ "whenScaled": "Retain", "whenDeleted": "Retain" });
@@ -47,14 +47,14 @@ fn volumes_stay_or_go_as_the_policy_says() -> anyhow::Result<()> {
         cluster.wait_settled(1)?;
         cluster.wait_claims(0..2)?;
         cluster.delete()?;
-        wait::until("the servers are gone", SETTLED_WITHIN, || {
+        wait::until("the storage pods are gone", SETTLED_WITHIN, || {
             let pods = cluster.pods("node")?;
             ensure!(pods.is_empty(), "{:?}", pods.keys());
             Ok(())
         })?;
         cluster.wait_claims(0..2)?;
 
-        // The same cluster again has its data again; the other volume is of a server that left.
+        // The recreated cluster finds its data. The second PVC belongs to a removed shard.
         spec["replicas"] = json!(1);
         spec["pvcRetentionPolicy"] = json!({ "whenDeleted": "Delete" });
         let cluster = Cluster::start(namespace, "demo", &spec)?;

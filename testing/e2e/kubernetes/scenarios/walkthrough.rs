@@ -1,5 +1,5 @@
-//! Shell. The README's section on Kubernetes, word for word, on a cluster without an operator; and
-//! what stays when the operator is uninstalled.
+//! Shell. Runs the README's Kubernetes section verbatim on a cluster without an operator, and
+//! checks that clusters survive uninstalling the operator.
 
 use std::fs;
 
@@ -21,7 +21,7 @@ fn the_readme_is_true_word_for_word() -> anyhow::Result<()> {
         let readme = fs::read_to_string(root().join("README.md"))?;
         let steps = steps(&readme, HEADING);
         ensure!(!steps.is_empty(), "the README shows no command under {HEADING:?}");
-        // The README installs it under the same name, and so takes over the definition.
+        // The README installs a release of the same name, which adopts the existing CRD.
         operator::uninstall(namespace.settings)?;
         story::tell(namespace.settings, &steps, &namespace.name)?;
         require_definition(namespace)?;

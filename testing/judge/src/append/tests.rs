@@ -1,5 +1,5 @@
-//! The judge agrees with a search through all orders, and rejects every token that is lost, doubled
-//! or moved in what a real list answers.
+//! The checker must agree with an exhaustive search, and reject any token that is lost, duplicated
+//! or moved in a valid history.
 
 use proptest::prelude::*;
 
@@ -9,7 +9,7 @@ fn operation(action: Action, called: u64, answered: u64) -> Operation {
     Operation { action, called, answered }
 }
 
-/// Whether some order of the operations explains them all: tries every one.
+/// Reference implementation that tries every order of the operations.
 fn has_an_order(operations: &[Operation], list: &[Token]) -> bool {
     let may_be_missing = |action: &Action| matches!(action, Action::Uncertain(_));
     let appended = |list: &[Token], token| [list, &[token]].concat();
@@ -25,7 +25,7 @@ fn has_an_order(operations: &[Operation], list: &[Token]) -> bool {
     })
 }
 
-/// Up to three appends, the first of them sometimes without an answer, and up to three reads.
+/// Generates up to three appends, some of them uncertain, and up to three reads.
 fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     let appends = proptest::collection::vec((0_u32..4, 1_u64..4, 1_u64..12, 0_u64..6), 1..=3);
     let seen = proptest::collection::vec(1_u32..=4, 0..=3);
@@ -52,7 +52,7 @@ fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// What a real list answers to clients that overlap.
+/// Generates a valid history of concurrent clients.
 fn real_history() -> impl Strategy<Value = Vec<Operation>> {
     let steps = proptest::collection::vec((0_u32..5, 0_u64..400, 0_u64..400), 4..60);
     steps.prop_map(|steps| {
@@ -80,7 +80,7 @@ fn real_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// Changes the last read, which has everything.
+/// Mutates the final read, which sees every token, and checks the result.
 fn mutated(
     mut history: Vec<Operation>,
     change: impl FnOnce(&mut Vec<Token>),
@@ -93,13 +93,13 @@ fn mutated(
 }
 
 #[test]
-fn what_cannot_be_is_named() {
+fn errors_describe_the_violation() {
     let check = |one: Action, two: Action| check(&[operation(one, 1, 2), operation(two, 3, 4)]);
-    assert_eq!(check(Action::Appended(1, 1), Action::Uncertain(2)), Ok(()), "nobody has read yet");
+    assert_eq!(check(Action::Appended(1, 1), Action::Uncertain(2)), Ok(()), "no reads yet");
     for (one, two, why) in [
         (Action::Refused(7), Action::Read(vec![7]), "refused"),
-        (Action::Refused(8), Action::Read(vec![7]), "nobody has appended"),
-        (Action::Appended(1, 1), Action::Appended(2, 1), "acknowledged as number 1"),
+        (Action::Refused(8), Action::Read(vec![7]), "never appended"),
+        (Action::Appended(1, 1), Action::Appended(2, 1), "acknowledged at position 1"),
     ] {
         let error = check(one, two).expect_err(why);
         assert!(error.contains(why), "{error}");
@@ -110,12 +110,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(4_096))]
 
     #[test]
-    fn the_judge_agrees_with_a_search_through_all_orders(history in small_history()) {
+    fn agrees_with_exhaustive_search(history in small_history()) {
         prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, &[]), "{:?}", history);
     }
 
     #[test]
-    fn a_real_list_is_accepted(history in real_history()) {
+    fn a_valid_history_is_accepted(history in real_history()) {
         prop_assert_eq!(check(&history), Ok(()));
     }
 
@@ -130,23 +130,23 @@ proptest! {
     }
 
     #[test]
-    fn a_doubled_token_is_rejected(
+    fn a_duplicated_token_is_rejected(
         history in real_history(),
         pick in any::<prop::sample::Index>(),
     ) {
         let doubled = mutated(history, |tokens| tokens.push(*pick.get(tokens)));
-        prop_assert!(doubled.is_err_and(|error| error.contains("there twice")));
+        prop_assert!(doubled.is_err_and(|error| error.contains("appears twice")));
     }
 
     #[test]
-    fn tokens_that_change_places_are_rejected(history in real_history()) {
+    fn reordered_tokens_are_rejected(history in real_history()) {
         let before = |it: &Operation| matches!(it.action, Action::Appended(..));
         prop_assume!(history.iter().filter(|it| before(it)).count() > 1);
         let swapped = mutated(history, |tokens| tokens.reverse());
         prop_assert!(swapped.is_err());
     }
 
-    /// Nobody reads the tokens; after everything one more is acknowledged, and does not count.
+    /// Clients read only the length, and the last read misses an acknowledged increment.
     #[test]
     fn a_lost_increment_is_rejected(mut history in real_history()) {
         for operation in &mut history {

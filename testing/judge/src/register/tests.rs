@@ -1,5 +1,5 @@
-//! The judge agrees with a search through all orders, accepts what a real register answers, and
-//! rejects every lost write and stale read that is put into such a history.
+//! The checker must agree with an exhaustive search, accept valid histories, and reject any lost
+//! write or stale read injected into them.
 
 use proptest::prelude::*;
 
@@ -10,7 +10,7 @@ fn operation(action: Action, called: u64, answered: u64) -> Operation {
 }
 
 #[test]
-fn each_contradiction_is_named() {
+fn errors_describe_the_violation() {
     use Action::{Read, Refused, Uncertain, Write};
     let check = |actions: &[Action]| {
         let times = (1..).step_by(2).map(|called| (called, called + 1));
@@ -19,14 +19,14 @@ fn each_contradiction_is_named() {
         check(&history.collect::<Vec<_>>())
     };
     assert_eq!(check(&[Write(1), Write(2), Read(2)]), Ok(()));
-    assert_eq!(check(&[Write(1), Uncertain(2), Read(1), Read(2)]), Ok(()), "late, or never");
+    assert_eq!(check(&[Write(1), Uncertain(2), Read(1), Read(2)]), Ok(()), "applied late");
     assert_eq!(check(&[Refused(1), Read(NIL)]), Ok(()));
     for (actions, why) in [
         (&[Write(1), Write(2), Read(1)][..], "value 1 was seen"),
         (&[Write(1), Read(NIL)], "value 0 was seen"),
         (&[Write(1), Uncertain(2), Read(2), Read(1)], "value 1 was seen"),
         (&[Refused(1), Read(1)], "a read of a refused write"),
-        (&[Read(7)], "a read of what nobody wrote"),
+        (&[Read(7)], "a read of a value that was never written"),
         (&[Read(7), Write(7)], "a read before its write"),
     ] {
         let error = check(actions).expect_err(why);
@@ -35,7 +35,7 @@ fn each_contradiction_is_named() {
 }
 
 #[test]
-fn what_overlaps_may_take_either_order_but_only_one() {
+fn concurrent_writes_take_effect_in_one_order() {
     use Action::{Read, Write};
     let mut history = vec![
         operation(Write(1), 1, 10),
@@ -45,10 +45,10 @@ fn what_overlaps_may_take_either_order_but_only_one() {
     ];
     assert_eq!(check(&history), Ok(()));
     history.push(operation(Read(1), 7, 8));
-    assert!(check(&history).is_err(), "a value came back");
+    assert!(check(&history).is_err(), "an overwritten value reappeared");
 }
 
-/// Whether some order of the operations explains them all: tries every one.
+/// Reference implementation that tries every order of the operations.
 fn has_an_order(operations: &[Operation], value: Value) -> bool {
     let may_be_missing =
         |action: &Action| matches!(action, Action::Uncertain(_) | Action::Refused(_));
@@ -59,8 +59,8 @@ fn has_an_order(operations: &[Operation], value: Value) -> bool {
     })
 }
 
-/// Up to three writes of the values 1 to 3, some of them uncertain or refused, and three reads,
-/// some of them of what nobody wrote.
+/// Generates up to three writes of the values 1 to 3, some of them uncertain or refused, and up to
+/// three reads, some of them of values that were never written.
 fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     let writes = proptest::collection::vec((0_u32..5, 1_u64..12, 0_u64..6), 1..=3);
     let reads = proptest::collection::vec((0_u64..=4, 1_u64..12, 0_u64..6), 0..=3);
@@ -80,8 +80,8 @@ fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// What a real register answers to clients that overlap: each operation takes effect at a moment
-/// between its call and its answer.
+/// Generates a valid history of concurrent clients: each operation takes effect between its call
+/// and its reply.
 fn real_history() -> impl Strategy<Value = Vec<Operation>> {
     let steps = proptest::collection::vec((any::<bool>(), 0_u64..400, 0_u64..400), 2..60);
     steps.prop_map(|steps| {
@@ -102,7 +102,7 @@ fn real_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// The rule itself, of every two groups; `check` looks at neighbours.
+/// Compares every pair of groups, whereas `check` compares only neighbours.
 fn no_two_contradict(history: &[Operation]) -> bool {
     let Ok(groups) = group(history) else { return false };
     let fit = |one: &Group, other: &Group| one.there >= other.seen || other.there >= one.seen;
@@ -113,7 +113,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(8_192))]
 
     #[test]
-    fn a_changed_read_is_judged_as_by_every_two_groups(
+    fn agrees_with_the_pairwise_check_on_a_mutated_read(
         mut history in real_history(),
         place in any::<prop::sample::Index>(),
         seen in any::<prop::sample::Index>(),
@@ -131,16 +131,16 @@ proptest! {
     }
 
     #[test]
-    fn the_judge_agrees_with_a_search_through_all_orders(history in small_history()) {
+    fn agrees_with_exhaustive_search(history in small_history()) {
         prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, NIL));
     }
 
     #[test]
-    fn a_real_register_is_accepted(history in real_history()) {
+    fn a_valid_history_is_accepted(history in real_history()) {
         prop_assert_eq!(check(&history), Ok(()));
     }
 
-    /// A real history, then two more writes one after the other, then a read of an older value.
+    /// Extends a valid history with one more write, followed by a read of an older value.
     #[test]
     fn a_stale_read_is_rejected(history in real_history(), pick in any::<prop::sample::Index>()) {
         let end = 1_000_000;

@@ -1,4 +1,4 @@
-//! Shell. Which claims the operator deletes, and whether it announces that first.
+//! Shell. Audits which PVCs the operator deletes, and whether it announces each deletion first.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use crate::harness::cluster::{Cluster, SETTLED_WITHIN};
 use crate::harness::watch::Watch;
 use crate::harness::{pod, wait};
 
-/// How long after `replaceAfterSeconds` a wrong deletion would have happened.
+/// How long past `replaceAfterSeconds` to watch for a wrong deletion.
 const MARGIN_SECONDS: u64 = 4;
 
-/// A record of all changes to a cluster's claims and to its status.
+/// A record of all changes to a cluster's PVCs and status.
 pub(super) struct Audit {
     cluster: Cluster,
     claims: Watch,
     statuses: Watch,
 }
 
-/// A claim that was deleted, and the reason that the status had announced.
+/// A deleted PVC, and the reason that the status had announced.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Deletion {
     pub(super) claim: String,
@@ -33,8 +33,8 @@ impl Audit {
         Ok(Self { cluster: cluster.clone(), claims, statuses })
     }
 
-    /// The deletions in order, one for each UID. Requires that each was announced in an earlier
-    /// status, and that there are warnings about them.
+    /// Returns the deletions in order, one per UID. Checks that each was announced in an earlier
+    /// status, and that the warning events were recorded.
     pub(super) fn finish(self) -> anyhow::Result<Vec<Deletion>> {
         let (claims, statuses) = (self.claims.stop()?, self.statuses.stop()?);
         let (mut seen, mut deletions) = (BTreeSet::new(), Vec::new());
@@ -60,27 +60,27 @@ impl Audit {
         Ok(deletions)
     }
 
-    /// Requires that this claim, and no other, was deleted once and for this reason.
+    /// Checks that only this PVC was deleted, once, and for this reason.
     pub(super) fn require_only(self, claim: &str, reason: &str) -> anyhow::Result<()> {
         let expected = Deletion { claim: claim.to_owned(), reason: reason.to_owned() };
         let deletions = self.finish()?;
-        ensure!(deletions == [expected], "not just {claim} for {reason}: {deletions:?}");
+        ensure!(deletions == [expected], "expected only {claim} for {reason}: {deletions:?}");
         Ok(())
     }
 
-    /// Requires that no claim was deleted.
+    /// Checks that no PVC was deleted.
     pub(super) fn require_none(self) -> anyhow::Result<()> {
         let deletions = self.finish()?;
-        ensure!(deletions.is_empty(), "good claims were deleted: {deletions:?}");
+        ensure!(deletions.is_empty(), "healthy PVCs were deleted: {deletions:?}");
         Ok(())
     }
 }
 
-/// Requires that no claim is deleted, or announced to be, for longer than `replaceAfterSeconds`.
+/// Checks, for longer than `replaceAfterSeconds`, that no PVC is deleted or scheduled for deletion.
 pub(super) fn require_kept(cluster: &Cluster) -> anyhow::Result<()> {
-    let seconds = cluster.get()?["spec"]["replaceAfterSeconds"].as_u64().context("a timer")?;
+    let seconds = cluster.get()?["spec"]["replaceAfterSeconds"].as_u64().context("no timer")?;
     let before = cluster.claims()?;
-    wait::throughout("all claims are kept", Duration::from_secs(seconds + MARGIN_SECONDS), || {
+    wait::throughout("all PVCs are kept", Duration::from_secs(seconds + MARGIN_SECONDS), || {
         let (resource, claims) = (cluster.get()?, cluster.claims()?);
         ensure!(announcements(&resource).is_empty(), "{:?}", announcements(&resource));
         ensure!(claims == before, "{before:?} became {claims:?}");
@@ -88,7 +88,7 @@ pub(super) fn require_kept(cluster: &Cluster) -> anyhow::Result<()> {
     })
 }
 
-/// Waits until there is a claim of that name with another UID than this one.
+/// Waits until the named PVC exists with a UID other than `uid`.
 pub(super) fn wait_replaced(cluster: &Cluster, claim: &str, uid: &str) -> anyhow::Result<()> {
     wait::until(&format!("{claim} is replaced"), SETTLED_WITHIN, || {
         let claims = cluster.claims()?;

@@ -1,4 +1,4 @@
-//! Shell. Replicas that start on two nodes are reported, and separated when a third one appears.
+//! Shell. Replicas that start on only two nodes are reported, and spread out when a third appears.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,17 +16,17 @@ use crate::harness::pool::Pool;
 use crate::harness::watch::{Event, Watch};
 
 #[test]
-fn crowded_pods_take_their_networked_volumes_along() -> anyhow::Result<()> {
+fn colocated_pods_move_with_their_networked_volumes() -> anyhow::Result<()> {
     scenario("crowded-networked", |namespace| separate(namespace, Volumes::Networked, 3))
 }
 
 #[test]
-fn crowded_pods_get_a_new_node_bound_volume_unless_it_is_retained() -> anyhow::Result<()> {
+fn colocated_pods_get_a_new_node_bound_volume_unless_it_is_retained() -> anyhow::Result<()> {
     scenario("crowded-bound", |namespace| separate(namespace, Volumes::NodeBound, 3))
 }
 
 #[test]
-fn four_crowded_pods_keep_three_replicas_while_one_moves() -> anyhow::Result<()> {
+fn four_colocated_pods_keep_three_replicas_while_one_moves() -> anyhow::Result<()> {
     scenario("crowded-four", |namespace| separate(namespace, Volumes::NodeBound, 4))
 }
 
@@ -37,7 +37,7 @@ fn separate(namespace: &Namespace, volumes: Volumes, servers: usize) -> anyhow::
     let pool = Pool::of(namespace, &nodes[..2])?;
     spec["replicas"] = json!(servers);
     spec["node"] = json!({ "nodeSelector": pool.selector() });
-    // This stops only the moves that need a new volume.
+    // `Retain` blocks only the moves that need a new volume.
     spec["pvcRetentionPolicy"] = json!({ "whenReplaced": "Retain" });
     let mut stage = Stage::with_rate(namespace, &spec, LOW_RATE)?;
     let cluster = stage.cluster.clone();
@@ -52,7 +52,7 @@ fn separate(namespace: &Namespace, volumes: Volumes, servers: usize) -> anyhow::
     }
     let resource = stage.settle_apart()?;
     ensure!(has_condition(&resource, "Degraded", "False"), "{}", resource["status"]);
-    stage.notice_nothing("the replicas are separated", Duration::MAX)?;
+    stage.notice_nothing("the replicas are spread", Duration::MAX)?;
 
     let statuses = statuses.stop()?;
     let moved = require_one_move(&pods.stop()?, &statuses, servers, third)?;
@@ -76,8 +76,8 @@ fn is_crowded(resource: &Value) -> bool {
         })
 }
 
-/// Requires that one pod restarted, once, and that `Spread` was false until it had arrived on the
-/// new node; returns its name.
+/// Checks that exactly one pod restarted, once, and that `Spread` was not true before it reached
+/// the new node. Returns the pod's name.
 fn require_one_move(
     pods: &[Event],
     statuses: &[Event],
@@ -87,7 +87,7 @@ fn require_one_move(
     let scheduled = pods.iter().map(|event| &event.object).filter(|it| !node_of(it).is_empty());
     let started: BTreeSet<_> =
         scheduled.map(|it| (pod::name(it), node_of(it), pod::uid(it))).collect();
-    ensure!(started.len() == servers + 1, "pods were restarted in vain: {started:#?}");
+    ensure!(started.len() == servers + 1, "expected exactly one pod restart: {started:#?}");
     let arrival = pods.iter().find(|event| node_of(&event.object) == node);
     let arrival = arrival.with_context(|| format!("no pod has moved to {node}"))?;
     for event in statuses.iter().filter(|event| event.version() < arrival.version()) {

@@ -1,5 +1,5 @@
-//! Shell. Nodes that stay dead, return late or are lost for good: which volumes are replaced, and
-//! which are kept.
+//! Shell. Checks which volumes are replaced and which are kept when nodes stay down, return late or
+//! are lost permanently.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::harness::pool::Pool;
 use crate::harness::undo::Undo;
 use crate::harness::{nodes, operator};
 
-/// `replaceAfterSeconds` during the power cut: time enough for the last node to start.
+/// `replaceAfterSeconds` during the power cut: long enough for the last node to start.
 const POWER_CUT_TIMER_SECONDS: u64 = 15;
 
 #[test]
@@ -30,7 +30,8 @@ fn a_networked_volume_is_replaced_only_when_a_node_is_free() -> anyhow::Result<(
     scenario_alone("copies-networked", |namespace| heal(namespace, Volumes::Networked))
 }
 
-/// One of three nodes dies, and later a fourth joins. Kind has no spare, so the dead one returns.
+/// One of three nodes dies, and later a fourth joins. On kind, which has no spare, the dead node
+/// returns instead.
 fn heal(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<()> {
     let settings = namespace.settings;
     let Some(mut spec) = healing_spec(namespace, volumes)? else { return Ok(()) };
@@ -55,10 +56,10 @@ fn heal(namespace: &Namespace, volumes: Volumes) -> anyhow::Result<()> {
     stage.finish()
 }
 
-/// The servers have three nodes to themselves. The fourth has the operator and the clients, so
-/// the operator's timers run through every fault.
+/// The storage pods have three dedicated nodes. The operator and the clients run on a fourth, so
+/// the operator's timers keep running through every fault.
 #[test]
-fn dedicated_nodes_lose_power_return_late_and_are_lost_for_good() -> anyhow::Result<()> {
+fn dedicated_nodes_lose_power_return_late_and_are_lost_permanently() -> anyhow::Result<()> {
     scenario_alone("copies-dedicated", |namespace| {
         let settings = namespace.settings;
         if !settings.can_break_nodes("nodes are added and lost") {
@@ -92,8 +93,8 @@ fn dedicated_nodes_lose_power_return_late_and_are_lost_for_good() -> anyhow::Res
     })
 }
 
-/// All nodes are off beyond the timer, and one starts only when the others have a quorum. Its
-/// claim must be kept although another node is free.
+/// All nodes stay off for longer than the timer, and the last one starts only after the others have
+/// a quorum. Its PVC must be kept although another node is free.
 fn cut_the_power(stage: &mut Stage, all: &[String]) -> anyhow::Result<()> {
     let (cluster, settings) = (stage.cluster.clone(), stage.cluster.settings);
     let audit = Audit::start(&cluster)?;
@@ -111,8 +112,8 @@ fn cut_the_power(stage: &mut Stage, all: &[String]) -> anyhow::Result<()> {
     audit.require_none()
 }
 
-/// A node goes with its Node and its disk. The claim is replaced although no node is free, since
-/// an autoscaler adds none for a pod that is bound to a deleted one; but not under `Retain`.
+/// Removes a node with its Node object and its disk. Unless the policy is `Retain`, the PVC is
+/// replaced although no node is free: an autoscaler adds no node for a pod bound to a deleted one.
 fn lose_for_good(stage: &mut Stage, pool: &Pool, node: &str) -> anyhow::Result<()> {
     let (cluster, (claim, uid)) = (stage.cluster.clone(), claim_on(stage, node)?);
     let audit = Audit::start(&cluster)?;
@@ -134,8 +135,8 @@ fn lose_for_good(stage: &mut Stage, pool: &Pool, node: &str) -> anyhow::Result<(
     audit.require_only(&claim, "NodeGone")
 }
 
-/// Has a node be dead beyond the timer, and until the result is dropped. Its claim must be kept,
-/// and the status must name it.
+/// Powers off a node for longer than the timer, and until the guard is dropped. Checks that the
+/// node's PVC is kept and that the status names it.
 fn power_off_without_a_free_node(stage: &mut Stage, node: &str) -> anyhow::Result<Undo> {
     let (cluster, (claim, _)) = (stage.cluster.clone(), claim_on(stage, node)?);
     let dead = nodes::power_off(cluster.settings, node)?;
@@ -144,13 +145,13 @@ fn power_off_without_a_free_node(stage: &mut Stage, node: &str) -> anyhow::Resul
     require_kept(&cluster)?;
     let resource = cluster.get()?;
     ensure!(resource["status"]["copies"] == "2/3", "{}", resource["status"]);
-    let degraded = condition(&resource, "Degraded").context("no condition Degraded")?;
+    let degraded = condition(&resource, "Degraded").context("no Degraded condition")?;
     let is_explained = degraded["message"].as_str().is_some_and(|text| text.contains(&claim));
-    ensure!(degraded["status"] == "True" && is_explained, "why is {claim} kept? {degraded}");
+    ensure!(degraded["status"] == "True" && is_explained, "{claim} is not reported: {degraded}");
     Ok(dead)
 }
 
-/// Requires that the disruption budget protects a pod that is not on the dead node.
+/// Checks that the disruption budget protects a pod that is not on the dead node.
 fn require_eviction_refused(
     namespace: &Namespace,
     stage: &Stage,
@@ -167,7 +168,7 @@ fn require_eviction_refused(
     Ok(())
 }
 
-/// Waits for three complete replicas on three nodes, and requires that clients are served.
+/// Waits for three in-sync replicas on three nodes, and checks that clients are served.
 fn require_healed(stage: &mut Stage, what: &str) -> anyhow::Result<()> {
     let is_complete = |resource: &Value| resource["status"]["copies"] == "3/3";
     stage.cluster.wait(what, SETTLED_WITHIN, is_complete)?;
@@ -178,14 +179,14 @@ fn require_healed(stage: &mut Stage, what: &str) -> anyhow::Result<()> {
     stage.survive(what, Duration::MAX)
 }
 
-/// The name and UID of the claim of the server pod on a node.
+/// Returns the name and UID of the PVC of the storage pod on `node`.
 fn claim_on(stage: &Stage, node: &str) -> anyhow::Result<(String, String)> {
     let pods = stage.cluster.pods("node")?;
-    let (pod, _) = pods.iter().find(|(_, pod)| node_of(pod) == node).context("no server there")?;
-    stage.cluster.claims()?.remove_entry(&format!("data-{pod}")).context("it has no claim")
+    let (pod, _) = pods.iter().find(|(_, pod)| node_of(pod) == node).context("no storage pod")?;
+    stage.cluster.claims()?.remove_entry(&format!("data-{pod}")).context("the pod has no PVC")
 }
 
-/// A memory request of which a node fits one but not two.
+/// Returns a memory request that fits on a node once, but not twice.
 fn most_of_the_memory(namespace: &Namespace, node: &str) -> anyhow::Result<String> {
     let node = Kubectl::cluster(namespace.settings).get(&["node", node])?;
     let memory = node["status"]["allocatable"]["memory"].as_str().unwrap_or_default();

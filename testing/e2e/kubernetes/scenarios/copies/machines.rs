@@ -1,4 +1,4 @@
-//! Shell. Machines that die: for a moment, and while the control plane is away.
+//! Shell. Failover when a node dies, including while the control plane is down.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ fn with_mortal_machines(
 ) -> anyhow::Result<()> {
     scenario_alone(name, |namespace| {
         let settings = namespace.settings;
-        if !settings.can_kill("a machine dies") {
+        if !settings.can_kill("a node dies") {
             return Ok(());
         }
         let mut stage = Stage::start(namespace, &spec(namespace))?;
@@ -27,7 +27,7 @@ fn with_mortal_machines(
     })
 }
 
-/// A machine without clients on which a copy leads. Where there is none, leaders are sent there.
+/// Returns a node that hosts a leader but no clients. Deletes leaders' pods until there is one.
 pub(super) fn victim(stage: &Stage) -> anyhow::Result<String> {
     for _ in 0..stage.servers {
         let (resource, pods) = (stage.settle_apart()?, stage.cluster.pods("node")?);
@@ -45,14 +45,14 @@ pub(super) fn victim(stage: &Stage) -> anyhow::Result<String> {
 }
 
 pub(super) fn wait_missed(stage: &Stage) -> anyhow::Result<()> {
-    let missed = stage
-        .cluster
-        .wait("a copy is missed", SETTLED_WITHIN, |resource| resource["status"]["copies"] == "2/3");
+    let missed = stage.cluster.wait("a replica is down", SETTLED_WITHIN, |resource| {
+        resource["status"]["copies"] == "2/3"
+    });
     missed.map(drop)
 }
 
 #[test]
-fn machines_die_with_and_without_the_control_plane() -> anyhow::Result<()> {
+fn nodes_die_with_and_without_the_control_plane() -> anyhow::Result<()> {
     with_mortal_machines("copies-deaths", |stage| {
         let settings = stage.cluster.settings;
         let (n_deaths, n_seconds) = if settings.is_long { (6, 300) } else { (1, 10) };
@@ -60,7 +60,7 @@ fn machines_die_with_and_without_the_control_plane() -> anyhow::Result<()> {
             let node = victim(stage)?;
             stage.rescale()?;
             let dead = nodes::power_off(settings, &node)?;
-            stage.survive("a machine dies", FAILOVER)?;
+            stage.survive("a node dies", FAILOVER)?;
             wait_missed(stage)?;
             drop(dead);
             stage.settle()?;
@@ -78,12 +78,12 @@ fn machines_die_with_and_without_the_control_plane() -> anyhow::Result<()> {
         };
         serve_until(stage, n_seconds / 2)?;
         let dead = nodes::power_off(settings, &node)?;
-        stage.survive("a machine dies without operator and API server", FAILOVER)?;
+        stage.survive("a node dies while the operator and API server are down", FAILOVER)?;
         serve_until(stage, n_seconds)?;
         drop((control_plane, dead, stopped));
-        // Which also shows that the status is no old one.
+        // Scaling also proves that the status is not stale.
         stage.rescale()?;
         stage.settle()?;
-        stage.survive("all come back", FAILOVER)
+        stage.survive("everything recovers", FAILOVER)
     })
 }

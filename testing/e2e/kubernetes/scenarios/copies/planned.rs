@@ -1,4 +1,4 @@
-//! Shell. Planned work: drains, updates, changes of the number of copies, and upgrades.
+//! Shell. Planned maintenance: drains, rolling updates, replication factor changes and upgrades.
 
 use std::time::{Duration, Instant};
 
@@ -21,11 +21,11 @@ const BALLAST_VALUE_BYTES: usize = 250_000;
 const UPGRADED_BYTES: usize = 10_000_000;
 
 #[test]
-fn drains_and_updates_cost_no_request() -> anyhow::Result<()> {
+fn drains_and_updates_fail_no_request() -> anyhow::Result<()> {
     scenario_alone("copies-drains", |namespace| {
         let (settings, nodes) = (namespace.settings, nodes::names(namespace.settings)?);
         if nodes.len() < 3 {
-            println!("    skipped: three copies are apart on three nodes");
+            println!("    skipped: spreading three replicas needs three nodes");
             return Ok(());
         }
         let mut stage = Stage::start(namespace, &spec(namespace))?;
@@ -33,7 +33,7 @@ fn drains_and_updates_cost_no_request() -> anyhow::Result<()> {
             if number > 0 {
                 stage.rescale()?;
             }
-            // A volume that cannot follow waits for its node.
+            // Uncordon immediately, because a pod with a node-bound volume waits for its node.
             drop(nodes::drain(settings, node)?);
             stage.notice_nothing("a drain", HANDOVER)?;
         }
@@ -51,7 +51,7 @@ fn drains_and_updates_cost_no_request() -> anyhow::Result<()> {
 }
 
 #[test]
-fn one_copy_becomes_three_and_one_again() -> anyhow::Result<()> {
+fn the_replication_factor_changes_from_one_to_three_and_back() -> anyhow::Result<()> {
     scenario("copies-change", |namespace| {
         let mut spec = spec(namespace);
         spec["copies"] = json!(1);
@@ -64,12 +64,12 @@ fn one_copy_becomes_three_and_one_again() -> anyhow::Result<()> {
         let refusal = format!("{:#}", stage.cluster.scale(2).expect_err("too few"));
         ensure!(refusal.contains("three copies need three servers"), "{refusal}");
         let path = format!("/api/v1/namespaces/{}/pods/demo-0:6401/proxy/metrics", namespace.name);
-        // Elsewhere the NetworkPolicy keeps the API server out.
+        // On other clusters, the NetworkPolicy blocks the API server's proxy.
         if namespace.settings.own_cluster {
             let metrics = namespace.kubectl.raw(&path)?;
             ensure!(metrics.contains("ringkv_copy_leads{server=\"demo-2\"} "), "{metrics}");
         }
-        // Then the only copy that stays has to take the leadership back.
+        // Force a failover, so that the remaining replica has to take the leadership back.
         stage.cluster.kubectl.run(&["delete", "pod", "demo-1"])?;
         change_copies(&mut stage, 1)?;
         ensure!(stage.cluster.pod("demo-0")?["metadata"]["uid"] == first, "a pod was restarted");
@@ -79,7 +79,7 @@ fn one_copy_becomes_three_and_one_again() -> anyhow::Result<()> {
 }
 
 #[test]
-fn the_first_release_is_upgraded_and_gets_copies() -> anyhow::Result<()> {
+fn the_first_release_is_upgraded_and_replicated() -> anyhow::Result<()> {
     scenario_alone("copies-upgrade", |namespace| {
         let settings = namespace.settings;
         let Some((image, chart)) = &settings.first_release else {
@@ -95,18 +95,18 @@ fn the_first_release_is_upgraded_and_gets_copies() -> anyhow::Result<()> {
         upgrade(&settings.image)?;
         wait_image(&stage.cluster, &settings.image)?;
         stage.settle()?;
-        stage.survive("an upgrade with one copy", Duration::MAX)?;
+        stage.survive("an unreplicated upgrade", Duration::MAX)?;
         change_copies(&mut stage, 3)?;
         upgrade(&settings.next_image)?;
         wait_image(&stage.cluster, &settings.next_image)?;
         stage.settle()?;
-        stage.notice_nothing("an upgrade with three copies", HANDOVER)?;
+        stage.notice_nothing("a replicated upgrade", HANDOVER)?;
         stage.finish()
     })
 }
 
 #[test]
-fn the_previous_release_is_upgraded_with_three_copies() -> anyhow::Result<()> {
+fn the_previous_release_is_upgraded_with_three_replicas() -> anyhow::Result<()> {
     scenario_alone("copies-previous", |namespace| {
         let settings = namespace.settings;
         let Some((image, chart)) = &settings.previous_release else {
@@ -124,17 +124,17 @@ fn the_previous_release_is_upgraded_with_three_copies() -> anyhow::Result<()> {
         stage.cluster.wait_condition("Ready", "True", SETTLED_WITHIN)?;
         let status = &stage.settle_apart()?["status"];
         ensure!(status["copies"] == "3/3", "{status}");
-        ensure!(stage.cluster.claims()? == claims, "a claim was replaced");
-        stage.notice_nothing("an upgrade with three copies", HANDOVER)?;
+        ensure!(stage.cluster.claims()? == claims, "a PVC was replaced");
+        stage.notice_nothing("a replicated upgrade", HANDOVER)?;
         ballast(&stage, UPGRADED_BYTES, false)?;
         stage.finish()
     })
 }
 
-/// Replaces the operator with that of an earlier release, until this is dropped.
+/// Replaces the operator with an earlier release until the guard is dropped.
 fn install_release(settings: &'static Settings, image: &str, chart: &str) -> anyhow::Result<Undo> {
     let back = move || operator::upgrade(settings, "charts/ringkv", &settings.image);
-    let installed = Undo::new("another operator runs", back);
+    let installed = Undo::new("cannot restore the operator", back);
     // Downgrades are not supported.
     operator::uninstall(settings)?;
     operator::upgrade(settings, chart, image).map(|()| installed)
@@ -145,10 +145,10 @@ fn change_copies(stage: &mut Stage, copies: u8) -> anyhow::Result<()> {
     stage.cluster.patch_spec(&json!({ "copies": copies }))?;
     stage.cluster.wait(&all, COPIED_WITHIN, |resource| resource["status"]["copies"] == all)?;
     stage.settle()?;
-    stage.notice_nothing(&format!("{all} copies after {:.1?}", began.elapsed()), Duration::MAX)
+    stage.notice_nothing(&format!("{all} replicas after {:.1?}", began.elapsed()), Duration::MAX)
 }
 
-/// Writes so many bytes that do not compress, or requires that they are there.
+/// Writes `n_bytes` of incompressible data if `writes` is set, and otherwise verifies that data.
 fn ballast(stage: &Stage, n_bytes: usize, writes: bool) -> anyhow::Result<()> {
     e2e::scenario(async {
         let (mut client, mut random) = (Client::connect(&stage.address).await?, Random::new(1));

@@ -1,4 +1,4 @@
-//! Shell. Faults of a pod on a healthy node with a healthy volume.
+//! Shell. Pod failures on a healthy node with a healthy volume.
 
 use std::time::Duration;
 
@@ -15,9 +15,9 @@ use crate::harness::wait;
 use crate::harness::watch::Watch;
 use crate::scenarios::image_roll::{BROKEN, image_of, wait_image};
 
-/// An image of the test cluster that runs and does nothing.
+/// An image on the test cluster that starts and does nothing.
 const SIDECAR_IMAGE: &str = "ringkv.test/pause:1";
-/// An argument that a pod's replica processes have, and its host process has not.
+/// An argument that distinguishes a pod's replica processes from its host process.
 const REPLICA_ARGUMENT: &str = "--exit-with-stdin";
 
 #[test]
@@ -44,11 +44,11 @@ fn a_failover_keeps_available_true_and_a_hung_replica_is_restarted() -> anyhow::
 
         let replicas = || pod::processes(settings, &host, REPLICA_ARGUMENT);
         let hung = [replicas()?.pop().context("the pod has no replica process")?];
-        ensure!(pod::signal(settings, &host, "STOP", &hung)? == 1, "{hung:?} has ended");
+        ensure!(pod::signal(settings, &host, "STOP", &hung)? == 1, "{hung:?} has exited");
         wait_missed(&stage)?;
         cluster
             .wait("the replica is back", SETTLED_WITHIN, |it| it["status"]["copies"] == "3/3")?;
-        ensure!(!replicas()?.contains(&hung[0]), "the stopped process is still there");
+        ensure!(!replicas()?.contains(&hung[0]), "the stopped process still exists");
         let after = cluster.wait_replaced(&leader)?;
         ensure!(pod::uid(&after) == pod::uid(&host), "the whole pod was replaced");
         stage.survive("a replica hangs", FAILOVER)?;
@@ -104,14 +104,15 @@ fn a_pod_that_cannot_start_keeps_its_volume() -> anyhow::Result<()> {
     })
 }
 
-/// The pod of the first shard's leader.
+/// Returns the pod of the first shard's leader.
 fn leading_pod(cluster: &Cluster) -> anyhow::Result<Value> {
     let leader = |resource: &Value| resource["status"]["servers"][0]["leader"].clone();
-    let resource = cluster.wait("a leader", SETTLED_WITHIN, |it| leader(it).is_string())?;
+    let resource =
+        cluster.wait("a leader is elected", SETTLED_WITHIN, |it| leader(it).is_string())?;
     cluster.pod(leader(&resource).as_str().unwrap_or_default())
 }
 
-/// Sets what another field manager adds to the server pods, as a service mesh would.
+/// Adds fields to the storage pods' template as another field manager, as a service mesh would.
 fn inject(cluster: &Cluster, pod_spec: &Value) -> anyhow::Result<()> {
     let set = json!({
         "apiVersion": "apps/v1",
@@ -125,6 +126,6 @@ fn inject(cluster: &Cluster, pod_spec: &Value) -> anyhow::Result<()> {
 
 fn wait_pod(cluster: &Cluster, what: &str, is_it: fn(&Value) -> bool) -> anyhow::Result<Value> {
     wait::until(what, SETTLED_WITHIN, || {
-        cluster.pods("node")?.into_values().find(is_it).context("there is none")
+        cluster.pods("node")?.into_values().find(is_it).context("no such pod")
     })
 }

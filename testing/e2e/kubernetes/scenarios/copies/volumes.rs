@@ -1,4 +1,4 @@
-//! Shell. Volumes, pods and whole clusters that go.
+//! Shell. Recovery from the loss of volumes, pods and whole clusters.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::harness::pod::{self, has_condition};
 use crate::harness::wait;
 use crate::harness::watch::Watch;
 
-/// Deletes these pods together with their claims.
+/// Deletes these pods together with their PVCs.
 fn lose_volumes(cluster: &Cluster, pods: &[&str]) -> anyhow::Result<()> {
     let objects = pods.iter().flat_map(|pod| [format!("pvc/data-{pod}"), format!("pod/{pod}")]);
     let objects: Vec<String> = objects.collect();
@@ -28,7 +28,7 @@ fn a_lost_volume_and_the_death_of_all_pods_lose_nothing() -> anyhow::Result<()> 
         lose_volumes(&cluster, &["demo-0"])?;
         cluster.wait_replaced(&before)?;
         stage.settle()?;
-        stage.notice_nothing("a claim is deleted with its pod", Duration::MAX)?;
+        stage.notice_nothing("a PVC is deleted with its pod", Duration::MAX)?;
 
         stage.rescale()?;
         let mut n_killed = 0;
@@ -45,7 +45,7 @@ fn a_lost_volume_and_the_death_of_all_pods_lose_nothing() -> anyhow::Result<()> 
 }
 
 #[test]
-fn a_deleted_cluster_comes_back_and_so_does_its_last_copy() -> anyhow::Result<()> {
+fn a_deleted_cluster_recovers_even_from_its_last_replica() -> anyhow::Result<()> {
     scenario("copies-again", |namespace| {
         let mut spec = spec(namespace);
         (spec["router"], spec["durability"]) = (json!({ "replicas": 1 }), json!("EverySec"));
@@ -55,7 +55,7 @@ fn a_deleted_cluster_comes_back_and_so_does_its_last_copy() -> anyhow::Result<()
         let require_keys = || cluster.require_answers(&[("DBSIZE", "100"), ("GET key-7", "7")]);
         cluster.delete()?;
         namespace.kubectl.run(&["delete", "pvc", "data-demo-1"])?;
-        wait::until("the pods go", SETTLED_WITHIN, || {
+        wait::until("the pods are gone", SETTLED_WITHIN, || {
             namespace.kubectl.list(&["pods"])?.is_empty().then_some(()).context("some are left")
         })?;
         Cluster::start(namespace, "demo", &spec)?;
@@ -63,7 +63,7 @@ fn a_deleted_cluster_comes_back_and_so_does_its_last_copy() -> anyhow::Result<()
 
         let statuses = Watch::resource(&cluster)?;
         lose_volumes(&cluster, &["demo-0", "demo-2"])?;
-        wait::until("each loss is accepted as the condition says", SETTLED_WITHIN, || {
+        wait::until("each loss is accepted as the condition instructs", SETTLED_WITHIN, || {
             let resource = cluster.get()?;
             let told = condition(&resource, "Available").and_then(|it| it["message"].as_str());
             let told = told.unwrap_or_default();
@@ -86,7 +86,7 @@ fn a_deleted_cluster_comes_back_and_so_does_its_last_copy() -> anyhow::Result<()
     })
 }
 
-/// Requires that the status called nothing well while two of three replicas were lost.
+/// Checks that the status never reported a healthy cluster while two of three replicas were lost.
 fn require_loss_reported(cluster: &Cluster, statuses: Watch) -> anyhow::Result<()> {
     for event in statuses.stop()? {
         let (resource, status) = (&event.object, &event.object["status"]);
@@ -104,12 +104,12 @@ fn require_loss_reported(cluster: &Cluster, statuses: Watch) -> anyhow::Result<(
     Ok(())
 }
 
-/// Deletes all claims at once. The operator replaces one pod after the other, and an eviction
-/// that the disruption budget refuses meanwhile is no failure.
+/// Deletes all PVCs at once. The operator replaces the pods one at a time, and must not report a
+/// failure when the disruption budget refuses an eviction.
 fn replace_all_claims(cluster: &Cluster) -> anyhow::Result<()> {
     let (before, statuses) = (cluster.claims()?, Watch::resource(cluster)?);
     cluster.kubectl.run(&["delete", "pvc", &cluster.selector(), "--wait=false"])?;
-    wait::until("all claims are new", SETTLED_WITHIN, || {
+    wait::until("all PVCs are replaced", SETTLED_WITHIN, || {
         let claims = cluster.claims()?;
         ensure!(claims.keys().eq(before.keys()), "{claims:?}");
         Ok(())
