@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use rebalance::CopyGroup;
+use placement::CopyGroup;
 use shard_api::ServerAddresses;
 use shell::rng::{OsRng, Rng as _};
 use tokio::sync::{Notify, watch};

@@ -8,7 +8,6 @@ mod change;
 mod commit;
 mod config;
 mod coordinator;
-mod copy_group;
 mod count;
 mod driver;
 mod loss;
@@ -32,7 +31,6 @@ pub use action::{Action, Handoff, Plan, Waiting};
 pub use change::{next_document, propose};
 pub use config::{CoordinatorConfig, DEFAULT_PARALLEL_HANDOFFS, DEFAULT_VIRTUAL_NODES};
 pub use coordinator::Coordinator;
-pub use copy_group::{CopyGroup, CopyPolicy, CopyStep, Site};
 pub use plan::{PlanInput, plan};
 pub use shared::Directory;
 pub use status::{

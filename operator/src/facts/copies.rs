@@ -2,9 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use handoff::Incarnation;
-use rebalance::Copies;
-use shard_api::Standing;
+pub(crate) use placement::GroupFacts;
 
 use super::VolumeDecision;
 
@@ -25,26 +23,6 @@ pub(crate) struct CopyFacts {
     pub(crate) refusals: Vec<String>,
 }
 
-/// The copies of one server.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct GroupFacts {
-    pub(crate) copies: Copies,
-    /// Whether its server is new, and has neither keys nor a second copy yet.
-    pub(crate) is_new: bool,
-    /// The pods that are to have them.
-    pub(crate) wanted: Vec<String>,
-    /// By its leader: four for a moment while that is replaced, and none while they change.
-    pub(crate) n_voters: usize,
-    /// The replicas on pods that answer, without those that are known to be empty. A replica
-    /// itself is silent for a moment whenever it gains or loses the leadership.
-    pub(crate) n_present: usize,
-    pub(crate) last_leader: Option<String>,
-    /// What is wrong with copies, by pod.
-    pub(crate) troubles: BTreeMap<String, String>,
-    /// Where one copy is left: its pod, and the name by which the loss of the others is accepted.
-    pub(crate) loss: Option<(String, Incarnation)>,
-}
-
 impl CopyFacts {
     /// Whether each group that is not new has as many complete copies as are asked for.
     pub(crate) fn are_complete(&self) -> bool {
@@ -60,18 +38,5 @@ impl CopyFacts {
     /// The groups that have a copy in this pod, or are to have one.
     pub(crate) fn of_pod<'a>(&'a self, pod: &'a str) -> impl Iterator<Item = &'a GroupFacts> {
         self.groups.values().filter(move |group| group.copies.hosts.contains_key(pod))
-    }
-}
-
-impl GroupFacts {
-    /// Whether its copy in this pod votes and keeps up.
-    pub(crate) fn counts_on(&self, pod: &str) -> bool {
-        self.copies.hosts.get(pod) == Some(&Standing::Complete)
-    }
-
-    /// Whether it goes on without these pods.
-    pub(crate) fn outlives(&self, pods: &[&str]) -> bool {
-        let left = self.copies.hosts.keys().filter(|host| !pods.contains(&host.as_str()));
-        self.n_voters > 0 && left.filter(|host| self.counts_on(host)).count() > self.n_voters / 2
     }
 }

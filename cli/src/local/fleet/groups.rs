@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rebalance::{Copies, CopyPolicy, ServerRole, ServerStatus, Status};
+use placement::CopyPolicy;
+use rebalance::{Copies, ServerRole, ServerStatus, Status};
 use shard_api::{CopyState, MAX_UNRESPONSIVE, NodeClient, Roster, Standing, Watchdog};
 use tokio::sync::Notify;
 use tokio::time::sleep;

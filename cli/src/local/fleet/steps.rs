@@ -1,12 +1,12 @@
 //! Shell. Gives each server its copies where they shall be: founds groups, and does what
-//! [`rebalance::CopyGroup`] plans. cluster.json always says what a new start has to go on with.
+//! [`placement::CopyGroup`] plans. cluster.json always says what a new start has to go on with.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use kvnode::Seat;
-use rebalance::CopyStep;
+use placement::CopyStep;
 use shell::clock::since_boot;
 use shell::rng::{OsRng, Rng as _};
 use tokio::task::spawn_blocking;

@@ -1,27 +1,53 @@
-//! Pods and servers go by their numbers. The ring lists server N with the incarnation N.
+//! Hosts and shards go by their numbers. The ring lists server N with the incarnation N.
 
-use crd::AcceptedLoss;
-use rebalance::ServerRole;
-use shard_api::{CopyPorts, CopyState, CopyWish, Host, HostOrder, HostTask, Standing};
+use rebalance::{ClusterState, ServerRole, ServerStatus, Status};
+use ring::Placement;
+use shard_api::{CopyPorts, CopyState, CopyWish, Host, HostOrder, HostTask};
 
 use super::*;
-use crate::tests::{Case, at_rest, server};
+use crate::view::View;
 
 struct World {
-    case: Case,
+    desired: Desired,
+    infrastructure: Infrastructure,
+    document: Option<RingDocument>,
+    ring: Status,
     hosts: Hosts,
     groups: Groups,
-    accepted: Vec<AcceptedLoss>,
+    accepted: Vec<Server>,
+}
+
+fn server(number: i32) -> String {
+    format!("demo-{number}")
 }
 
 /// Three pods that answer and hold nothing, of a cluster that asks for three copies.
 fn empty() -> World {
-    let mut case = at_rest(3);
-    case.cluster.copies = 3;
+    let shards: Vec<String> = (0..3).map(server).collect();
+    let incarnations = [0, 1, 2].map(|number| Incarnation(number).to_string());
+    let members = shards.iter().zip(&incarnations).map(|(name, id)| (&**name, &**id));
+    let document = RingDocument::bootstrap(&"a".repeat(32), Placement::Classic, 10, members);
+    let at = |port| format!("10.0.0.1:{port}");
+    let address = ServerAddresses { resp: at(6400), http: at(6401), peer: at(6402) };
+    let infrastructure = Infrastructure {
+        hosts: shards.iter().cloned().collect(),
+        addresses: shards.iter().map(|host| (host.clone(), address.clone())).collect(),
+        volumes: shards.iter().cloned().collect(),
+        ..Infrastructure::default()
+    };
+    let replace_after = Duration::from_secs(600);
     let host =
         |last| Host { address: ([10, 0, 0, last], 1).into(), answers: true, copies: [].into() };
     let hosts = Hosts((0..3).map(|number| (server(number.into()), host(number))).collect());
-    World { case, hosts, groups: Groups::default(), accepted: Vec::new() }
+    World {
+        desired: Desired { shards, replication_factor: 3, replace_after, ..Desired::default() },
+        infrastructure,
+        document: Some(document.unwrap().bootstrapped()),
+        ring: Status { state: ClusterState::Converged, ..Status::default() },
+        hosts,
+        groups: Groups::default(),
+        accepted: Vec::new(),
+    }
 }
 
 /// Each has a copy of each server, in group 5, and leads its own.
@@ -64,9 +90,11 @@ impl World {
 
     /// The orders for the copies of a server but wishes, as `HOST TASK`.
     fn orders(&mut self, of: i32) -> Vec<String> {
-        let (document, now) = (self.case.document.as_ref(), Duration::ZERO);
-        self.groups.learn(self.hosts.clone(), &self.case.facts, document, now);
-        let orders = self.case.view(|view| self.groups.orders(&view, &self.accepted, || 1));
+        let (desired, infrastructure, ring) = (&self.desired, &self.infrastructure, &self.ring);
+        let document = self.document.as_ref();
+        let view = View { desired, infrastructure, document, ring, is_ring_current: true };
+        self.groups.learn(self.hosts.clone(), [], document, Duration::ZERO);
+        let orders = self.groups.orders(&view, &self.accepted, || 1);
         let text = |HostOrder { host, task, .. }| match task {
             HostTask::Wish(_) => None,
             HostTask::Join(_, group) => Some(format!("{} Join({group})", &host[5..])),
@@ -76,12 +104,12 @@ impl World {
     }
 
     fn address(&self, of: i32) -> Option<String> {
-        let mut all = self.groups.addresses(&self.case.cluster, &self.case.facts);
+        let mut all = self.groups.addresses(&self.desired, &self.infrastructure);
         all.remove(&server(of)).map(|at| at.resp)
     }
 
-    fn facts(&self) -> CopyFacts {
-        self.groups.facts(&self.case.cluster)
+    fn facts(&self) -> BTreeMap<String, GroupFacts> {
+        self.groups.facts(&self.desired)
     }
 }
 
@@ -91,10 +119,10 @@ const NONE: [&str; 0] = [];
 fn one_copy_becomes_a_group_when_all_routers_would_find_it() {
     let mut world = empty();
     (0..3).for_each(|it| world.hold(it, it, it.unsigned_abs().into(), None));
-    world.case.facts.images = ["old", "new"].map(String::from).into();
+    world.infrastructure.has_mixed_releases = true;
     assert_eq!(world.orders(0), NONE);
     assert_eq!(world.address(0).unwrap(), "10.0.0.1:6400");
-    world.case.facts.images.remove("old");
+    world.infrastructure.has_mixed_releases = false;
     assert_eq!(world.orders(0), ["0 Found(1)"]);
     world.hold(0, 0, 0, Some(1));
     world.hold(2, 2, 2, Some(1));
@@ -105,7 +133,7 @@ fn one_copy_becomes_a_group_when_all_routers_would_find_it() {
 fn an_empty_volume_never_wins() {
     for has_document in [true, false] {
         let mut world = complete();
-        world.case.document = world.case.document.filter(|_| has_document);
+        world.document = world.document.filter(|_| has_document);
         world.lose_volume(0);
         let all = world.hosts.clone();
         world.hosts.0.retain(|name, _| name == "demo-0");
@@ -122,7 +150,7 @@ fn an_empty_volume_never_wins() {
 #[test]
 fn a_restored_cluster_sets_no_server_aside_for_a_single_copy_unless_a_person_says_so() {
     let mut world = empty();
-    world.case.document = None;
+    world.document = None;
     world.hold(0, 0, 7, None);
     world.hold(2, 0, 0, Some(5));
     assert_eq!(world.orders(0), ["1 Join(5)"]);
@@ -130,8 +158,8 @@ fn a_restored_cluster_sets_no_server_aside_for_a_single_copy_unless_a_person_say
     world.state(1, 0).has_data = false;
     assert_eq!(world.orders(0), NONE);
 
-    let (_, incarnation) = world.facts().groups["demo-0"].loss.clone().unwrap();
-    world.accepted.push(AcceptedLoss { server: server(0), incarnation });
+    let (_, incarnation) = world.facts()["demo-0"].loss.clone().unwrap();
+    world.accepted.push(Server { name: server(0), incarnation });
     assert_eq!(world.orders(0), ["2 Found(6)"]);
     world.hold(2, 0, 0, Some(6));
     world.state(2, 0).leads = true;
@@ -143,9 +171,9 @@ fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
     let mut world = complete();
     (world.host(0).answers, world.host(1).answers) = (false, false);
     assert_eq!(world.orders(0), NONE);
-    let (last, incarnation) = world.facts().groups["demo-0"].loss.clone().unwrap();
+    let (last, incarnation) = world.facts()["demo-0"].loss.clone().unwrap();
     assert_eq!(last, "demo-2");
-    world.accepted.push(AcceptedLoss { server: server(0), incarnation });
+    world.accepted.push(Server { name: server(0), incarnation });
     assert_eq!(world.orders(0), ["2 Found(6)"]);
     world.state(2, 0).term += 1;
     assert_eq!(world.orders(0), NONE, "the group has had a majority since");
@@ -181,11 +209,12 @@ fn a_server_that_is_lost_everywhere_begins_anew_and_yields_to_its_data() {
 #[test]
 fn the_copies_of_a_server_go_once_it_has_retired() {
     let mut world = complete();
-    world.case.run("demo-3", ServerRole::Leaving);
+    let (name, role) = (server(3), ServerRole::Leaving);
+    world.ring.servers.push(ServerStatus { name, role, ..ServerStatus::default() });
     (0..3).for_each(|host| world.hold(host, 3, 3, Some(5)));
     world.state(0, 3).leads = true;
     assert_eq!(world.orders(3), NONE);
-    world.case.server("demo-3").role = ServerRole::Retired;
+    world.ring.servers[0].role = ServerRole::Retired;
     assert_eq!(world.orders(3), ["0 Discard", "1 Discard", "2 Discard"]);
 }
 
@@ -204,10 +233,10 @@ fn only_a_group_that_may_hold_data_counts_as_replication() {
 fn no_group_shrinks_to_a_volume_that_is_being_deleted() {
     let mut world = complete();
     world.orders(0);
-    world.case.cluster.copies = 1;
-    world.case.claim("demo-0").is_terminating = true;
+    world.desired.replication_factor = 1;
+    world.infrastructure.terminating_volumes.insert(server(0));
     world.orders(0);
-    let wanted = |server: &str| world.facts().groups[server].wanted.len();
+    let wanted = |server: &str| world.facts()[server].wanted.len();
     assert_eq!([wanted("demo-0"), wanted("demo-1")], [3, 1]);
 }
 
@@ -228,8 +257,8 @@ fn a_replica_that_restarts_on_a_running_pod_is_still_present() {
     let mut world = complete();
     world.host(0).copies.get_mut("demo-0").unwrap().state = None;
     world.orders(0);
-    assert_eq!(world.facts().groups["demo-0"].n_present, 3);
+    assert_eq!(world.facts()["demo-0"].n_present, 3);
     (world.host(1).answers, world.state(2, 0).has_data) = (false, false);
     world.orders(0);
-    assert_eq!(world.facts().groups["demo-0"].n_present, 1);
+    assert_eq!(world.facts()["demo-0"].n_present, 1);
 }

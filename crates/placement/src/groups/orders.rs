@@ -1,11 +1,12 @@
-//! Pure. What the pods have to do so that each server has its copies. Where they shall be, and when
-//! one may go, is up to [`rebalance::CopyGroup`].
+//! Pure. What the hosts have to do so that each server has its copies. Where they shall be, and when
+//! one may go, is up to [`crate::CopyGroup`].
 
-use crd::AcceptedLoss;
-use rebalance::{ClusterState, CopyStep, ServerRole};
+use handoff::Server;
+use rebalance::{ClusterState, ServerRole};
 use shard_api::{CopyWish, HostOrder, HostTask, HostedCopy, Roster};
 
 use super::{Group, Groups};
+use crate::copy_group::CopyStep;
 use crate::view::View;
 
 /// For the copies of one server, by host.
@@ -13,10 +14,10 @@ type Tasks = Vec<(String, HostTask)>;
 
 impl Groups {
     /// What is due. `draw` gives the id of a new group, as a rule a higher one than any before.
-    pub(crate) fn orders(
+    pub fn orders(
         &mut self,
         view: &View<'_>,
-        accepted: &[AcceptedLoss],
+        accepted: &[Server],
         draw: impl Fn() -> u64,
     ) -> Vec<HostOrder> {
         let mut orders = Vec::new();
@@ -30,7 +31,7 @@ impl Groups {
                 }
                 Some(mut group) => {
                     let is_accepted = |(_, name): &(String, _)| {
-                        accepted.iter().any(|it| it.server == server && it.incarnation == *name)
+                        accepted.iter().any(|it| it.name == server && it.incarnation == *name)
                     };
                     tasks = match group.loss(&server, &self.hosts).filter(is_accepted) {
                         Some((last, _)) => vec![(last, found())],
@@ -40,7 +41,9 @@ impl Groups {
                 }
                 None if self.is_contested(view, &server) => continue,
                 None if self.may_found(view, &server) => tasks.push((server.clone(), found())),
-                None if view.cluster.copies == 1 && self.n_copies_on(&server) == Some(0) => {
+                None if view.desired.replication_factor == 1
+                    && self.n_copies_on(&server) == Some(0) =>
+                {
                     tasks.push((server.clone(), HostTask::Dissolve));
                 }
                 None => {}
@@ -63,23 +66,24 @@ impl Groups {
                 && copy.state.as_ref().is_none_or(|it| it.voters.contains(&it.copy))
         };
         let n_voters = self.hosts.copies_of(server).filter(|(.., copy)| may_vote(copy)).count();
-        n_voters + usize::from(!self.all_answer(view.cluster, view.facts)) >= 2
+        n_voters + usize::from(!self.all_answer(view.infrastructure)) >= 2
     }
 
     /// Whether a server without a group is to get one.
     fn may_found(&self, view: &View<'_>, server: &str) -> bool {
         let Some(own) = self.hosts.answering(server) else { return false };
-        let is_due = view.cluster.copies > 1 && (view.is_wanted(server) || view.is_listed(server));
+        let is_due = view.desired.replication_factor > 1
+            && (view.desired.wants(server) || view.is_listed(server));
         is_due
             && match own.copies.get(server) {
                 Some(copy) if copy.group.is_some() => false,
                 // Routers of an older release would not find it any more.
                 Some(only) if self.lists(server, only.incarnation) => {
-                    view.facts.images.len() <= 1
+                    !view.infrastructure.has_mixed_releases
                         || self.by_server.keys().any(|it| view.is_listed(it))
                 }
                 // Else its group may be on pods that are silent.
-                _ => self.is_unlisted(server) || self.all_answer(view.cluster, view.facts),
+                _ => self.is_unlisted(server) || self.all_answer(view.infrastructure),
             }
     }
 
@@ -88,29 +92,30 @@ impl Groups {
         let is_leaderless = group.copies.leader().is_none();
         let own = self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
         let said: Option<Vec<_>> = own.map(|(.., copy)| copy.state.as_ref()).collect();
-        let said = said.filter(|_| is_leaderless && self.all_answer(view.cluster, view.facts));
+        let said = said.filter(|_| is_leaderless && self.all_answer(view.infrastructure));
         let is_lost = said.is_some_and(|said| {
             said.iter().all(|it| !it.has_data)
                 || self.is_unlisted(server) && group.copies.last_copy().is_some()
         });
         let has_left = self.is_unlisted(server)
-            && !view.is_wanted(server)
-            && view.is_heard()
-            && (view.server(server).is_some_and(|it| it.role == ServerRole::Retired)
+            && !view.desired.wants(server)
+            && view.is_ring_current
+            && (view.shard(server).is_some_and(|it| it.role == ServerRole::Retired)
                 || is_leaderless && view.ring.state == ClusterState::Converged);
         is_lost || has_left
     }
 
     /// Takes a group a step towards where its copies shall be.
     fn tend(&self, view: &View<'_>, server: &str, group: &mut Group) -> Tasks {
-        let (mut tasks, hosts) = (Tasks::new(), view.cluster.servers());
+        let mut tasks = Tasks::new();
         let is_own = |host: &str| {
             let copy = self.hosts.answering(host)?.copies.get(server)?;
             Some(copy.group == Some(group.id))
         };
-        let policy = self.policy(view.cluster, &hosts);
+        let policy = self.policy(view.desired);
         // The only copy that is left would go with its volume.
-        let is_unsafe = policy.copies == 1 && view.is_claim_ending(server);
+        let is_unsafe =
+            policy.copies == 1 && view.infrastructure.terminating_volumes.contains(server);
         match if is_unsafe { None } else { group.copies.plan(policy, self.now) } {
             Some(CopyStep::Remove(host)) => {
                 group.copies.removed(&host);
@@ -137,8 +142,8 @@ impl Groups {
                 tasks.push((host.clone(), HostTask::Join(group.incarnation, group.id)));
             }
         }
-        let rate = view.cluster.spec.rebalance.max_bytes_per_second;
-        let wish = CopyWish { version, wanted, max_bytes_per_second: rate.map(i64::unsigned_abs) };
+        let max_bytes_per_second = view.desired.max_bytes_per_second;
+        let wish = CopyWish { version, wanted, max_bytes_per_second };
         let untold = own().filter(|(.., copy)| copy.wish != wish);
         tasks.extend(untold.map(|(host, ..)| (host.clone(), HostTask::Wish(wish.clone()))));
         tasks

@@ -9,9 +9,8 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use rebalance::{Copies, LastCopy};
 use shard_api::{CopyState, Roster, Standing};
-
-use crate::status::{Copies, LastCopy};
 
 /// After so long a host whose copy was replaced is tried again. The substitute stays until the new
 /// copy there is complete.

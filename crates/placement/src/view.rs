@@ -1,0 +1,71 @@
+//! Pure. The inputs of replica placement, apart from the reports of the hosts.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use rebalance::{ServerStatus, Status};
+use ring::RingDocument;
+use shard_api::ServerAddresses;
+
+/// The desired state of a cluster.
+#[derive(Clone, Debug, Default)]
+pub struct Desired {
+    /// The shards, in placement order. Each has a host of the same name.
+    pub shards: Vec<String>,
+    /// The number of replicas of each shard.
+    pub replication_factor: usize,
+    /// How long a replica may be missing before it is replaced on another host.
+    pub replace_after: Duration,
+    /// The rate limit of snapshot transfers and handoffs, per shard.
+    pub max_bytes_per_second: Option<u64>,
+    /// A host whose replicas should move to other hosts, because its volume will be replaced.
+    pub vacating: Option<String>,
+}
+
+/// The hosts and volumes that exist, whether or not they respond. All are named by their host.
+#[derive(Clone, Debug, Default)]
+pub struct Infrastructure {
+    /// All hosts, including those that have no address yet.
+    pub hosts: BTreeSet<String>,
+    /// Where each host serves its own shard while that shard is unreplicated.
+    pub addresses: BTreeMap<String, ServerAddresses>,
+    /// The volumes that may hold data.
+    pub volumes: BTreeSet<String>,
+    /// The volumes that were retained after a scale-in, and that no host will mount.
+    pub retained_volumes: BTreeSet<String>,
+    /// The volumes that are being deleted.
+    pub terminating_volumes: BTreeSet<String>,
+    /// Whether processes of different releases are running, as during an upgrade.
+    pub has_mixed_releases: bool,
+}
+
+/// One cluster at one moment.
+#[derive(Clone, Copy)]
+pub struct View<'a> {
+    /// The desired state.
+    pub desired: &'a Desired,
+    /// The hosts and volumes.
+    pub infrastructure: &'a Infrastructure,
+    /// The committed ring document; `None` before the first one.
+    pub document: Option<&'a RingDocument>,
+    /// The coordinator's status.
+    pub ring: &'a Status,
+    /// Whether that status already reflects the desired shards.
+    pub is_ring_current: bool,
+}
+
+impl Desired {
+    pub(crate) fn wants(&self, shard: &str) -> bool {
+        self.shards.iter().any(|it| it == shard)
+    }
+}
+
+impl View<'_> {
+    pub(crate) fn is_listed(&self, shard: &str) -> bool {
+        self.document.is_some_and(|document| document.lists(shard))
+    }
+
+    pub(crate) fn shard(&self, name: &str) -> Option<&ServerStatus> {
+        self.ring.servers.iter().find(|shard| shard.name == name)
+    }
+}
