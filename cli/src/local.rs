@@ -1,6 +1,8 @@
 //! Shell. `ringkv local`: a whole cluster on one machine, in one process or in several.
 
 mod cluster_file;
+mod controller;
+mod conversion;
 mod data_dir;
 mod fleet;
 mod http;
@@ -23,11 +25,12 @@ use std::time::Duration;
 
 use clap::Args;
 use handoff::ClusterId;
+use rebalance::{FileRingStore, RingStore as _};
 use ring::Placement;
 use shell::open_files::{self, Purpose};
 use shell::rng::{OsRng, Rng};
 
-use self::cluster_file::{ServerEntry, check_hosts};
+use self::cluster_file::check_hosts;
 use self::data_dir::DataDir;
 use self::keeper::Place;
 use self::limits::Limits;
@@ -47,8 +50,9 @@ use crate::options::{Durability, placement, virtual_nodes};
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LocalArgs {
-    /// Servers of a new cluster [default: 3]
-    #[arg(long, value_name = "N", value_parser = servers_here())]
+    /// Shards of a new cluster [default: 3]
+    #[arg(long, value_name = "N")]
+    #[arg(value_parser = servers_here())]
     nodes: Option<u16>,
     /// Directory, in which a cluster goes on where it stopped
     #[arg(long, value_name = "DIR", default_value = "./ringkv-data")]
@@ -170,7 +174,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
 
     let data = DataDir::open(&args.data)?;
     let new_id = ClusterId(OsRng.next_u128());
-    let Settings { cluster, new, notes } =
+    let Settings { mut cluster, new, notes } =
         settings::resolve(args, data.load().map_err(Failure::storage)?, new_id);
     for note in notes {
         console.say(&format!("note: {note}"));
@@ -200,10 +204,12 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     };
     resp.demand(wait, &console)?;
     http.demand(wait, &console)?;
-    let servers = cluster.servers.iter().flat_map(ServerEntry::all_ports);
-    ports::settle(&servers.collect::<Vec<u16>>(), wait);
+    ports::settle(&cluster.internal_ports(), wait);
     let (password_file, token_file) = (cluster.password_file.clone(), args.token_file.clone());
     let secrets = Secrets::open(password_file, token_file, data.token())?;
+    let ring = FileRingStore::new(data.ring_document());
+    let document = block_on(async { ring.load().await.map_err(|it| Failure::storage(it.into())) })?;
+    conversion::convert(&data, &mut cluster, document.as_ref()).map_err(Failure::storage)?;
     data.store(&cluster).map_err(Failure::storage)?;
 
     scheduling::take_turns();

@@ -1,5 +1,6 @@
 //! Shell. `ringkv node`: one server of a ring.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -7,9 +8,10 @@ use std::time::Duration;
 use clap::Args;
 use handoff::ClusterId;
 use kvnode::{
-    Access, Addresses, Config, CopiesConfig, HandoffLimits, Listeners, Rests, RingSource, RunError,
-    Seat, StoreConfig,
+    Access, Addresses, Config, CopiesConfig, HandoffLimits, Rests, RingSource, RunError, Seat,
+    StoreConfig,
 };
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use crate::bars::Console;
@@ -50,8 +52,11 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "ID", requires = "copy")]
     group: Option<u64>,
     /// Ask the other copies before each command
-    #[arg(long, requires = "copy")]
+    #[arg(long)]
     no_leases: bool,
+    /// Run as a host of `ringkv local`, with the log files of its replicas in this directory
+    #[arg(long, value_name = "DIR", requires = "coordinator", hide = true)]
+    replica_logs: Option<PathBuf>,
     /// Source of the ring document
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
@@ -99,23 +104,21 @@ Examples:
 
 pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     logging::start(logging::FILTER, &Console::new())?;
-    kvnode::run(&configure(args)?).map_err(failure)
+    let arguments = std::env::args_os().skip(1).collect();
+    kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
 }
 
-/// As [`run`], as a part of a process, until `stopped`.
+/// Runs a host as a part of this process until `stop` is cancelled. `args` were parsed from
+/// `arguments`.
 pub(crate) fn run_part(
     args: NodeArgs,
+    arguments: Vec<OsString>,
     rests: Rests,
     threads: &LocalPoolHandle,
-    stopped: impl Future<Output = ()>,
+    stop: &CancellationToken,
 ) -> Result<(), Failure> {
-    let config = Config { rests, ..configure(args)? };
-    let listeners = Listeners::open(&config).map_err(failure)?;
-    let stop = async {
-        stopped.await;
-        Ok(())
-    };
-    kvnode::run_beside_others(&config, listeners, threads, stop).map_err(failure)
+    let config = Config { arguments, rests, ..configure(args)? };
+    kvnode::run_beside_others(&config, threads, stop).map_err(failure)
 }
 
 fn failure(error: RunError) -> Failure {
@@ -150,6 +153,7 @@ fn config(args: NodeArgs) -> Config {
     let defaults = Config::new(args.name, args.cluster, args.data, addresses);
     Config {
         copies,
+        replica_logs: args.replica_logs,
         exit_with_stdin: args.process.exit_with_stdin,
         store: StoreConfig {
             cache_bytes: args.cache_bytes,

@@ -1,5 +1,6 @@
 //! Pure. What a node is told at its start, every bound included.
 
+use std::ffi::OsString;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -28,6 +29,10 @@ pub struct Config {
     pub addresses: Addresses,
     /// Where the server has several copies, those.
     pub copies: Option<CopiesConfig>,
+    /// The command line without the program name. A host passes it on to its replicas.
+    pub arguments: Vec<OsString>,
+    /// The directory for the log files of replicas. Setting it makes this a host of `ringkv local`.
+    pub replica_logs: Option<PathBuf>,
     /// Who may talk to it.
     pub access: Access,
     /// Whether the end of standard input ends the process, as of a child that must not outlive its
@@ -73,6 +78,8 @@ impl Config {
             data_dir,
             addresses,
             copies: None,
+            arguments: Vec::new(),
+            replica_logs: None,
             access: Access::default(),
             exit_with_stdin: false,
             store: StoreConfig::small(Durability::Always),

@@ -1,32 +1,36 @@
-//! Shell. The process of a server pod. While its server has one copy, it is that server. Else it is
-//! a host: it runs one process for each copy on its volume. The operator has it change from one to
-//! the other, without a restart of the pod (docs/adr/0019-hosts-on-kubernetes.md).
+//! Shell. The host: a storage pod, or its counterpart in `ringkv local`. While its shard is
+//! unreplicated, it serves that shard itself. Otherwise it runs one process for each replica on its
+//! volume. Commands switch it between the two without a restart
+//! (docs/adr/0019-hosts-on-kubernetes.md, docs/adr/0023-one-supervisor.md).
 
 mod api;
 mod copies;
 mod metrics;
+#[cfg(feature = "kubernetes")]
 mod neighbours;
+mod platform;
 mod process;
 mod roster;
 mod volume;
 
 use std::io;
 
-use crd::api::ClusterName;
 use shard_api::{CopyPorts, CopyWish, HostTask, HostedCopy};
 use shell::signal::Shutdown;
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::LocalPoolHandle;
 
 use crate::admin::Refused;
 use crate::config::Config;
 use crate::run_error::RunError;
-use crate::server::DataServer;
+use crate::server::{DataEnd, DataServer};
 use crate::{app, unreplicated};
 use api::{HostApi, Orders};
 use volume::{Entry, Volume};
+pub use volume::{Entry as HostEntry, create_host_file};
 
 /// Runs until a signal says stop. Blocks this thread.
-pub(crate) fn run(config: &Config, cluster: &ClusterName) -> Result<(), RunError> {
+pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
     let (mut signals, stopping) = (signals.map_err(RunError::Start)?, stop.clone());
@@ -35,24 +39,54 @@ pub(crate) fn run(config: &Config, cluster: &ClusterName) -> Result<(), RunError
         tracing::info!(?reason, "stopping");
         stopping.cancel();
     })?;
+    run_until(config, &DataServer::start, &stop)
+}
+
+/// Runs a host as a part of this process until `stop` is cancelled. An unreplicated shard executes
+/// its commands on one of `threads`, which it may share with other shards and routers. Blocks this
+/// thread.
+///
+/// # Errors
+/// The host could not start, or a part of it failed.
+pub fn run_beside_others(
+    config: &Config,
+    threads: &LocalPoolHandle,
+    stop: &CancellationToken,
+) -> Result<(), RunError> {
+    run_until(config, &|data| Ok(data.start_on(threads)), stop)
+}
+
+/// Starts the data thread of an unreplicated shard.
+type StartData<'a> = &'a dyn Fn(DataServer) -> io::Result<DataEnd>;
+
+fn run_until(
+    config: &Config,
+    start: StartData<'_>,
+    stop: &CancellationToken,
+) -> Result<(), RunError> {
     let volume = Volume::new(config);
     while !stop.is_cancelled() {
         match volume.load()? {
             Some(entries) => {
                 let runtime = app::runtime()?;
-                let ended = runtime.block_on(copies::run(config, cluster, entries, &stop));
+                let ended = runtime.block_on(copies::run(config, entries, stop));
                 // Some of its threads may wait for a disk that hangs.
                 runtime.shutdown_background();
                 ended?;
             }
-            None => run_alone(config, &volume, &stop)?,
+            None => run_alone(config, &volume, start, stop)?,
         }
     }
     Ok(())
 }
 
 /// Is the server, until the process is to end or to become a host.
-fn run_alone(config: &Config, volume: &Volume, stop: &CancellationToken) -> Result<(), RunError> {
+fn run_alone(
+    config: &Config,
+    volume: &Volume,
+    start: StartData<'_>,
+    stop: &CancellationToken,
+) -> Result<(), RunError> {
     let (listeners, mut opened) = (app::Listeners::open(config)?, unreplicated::open(config)?);
     let (at, incarnation) = (&config.addresses, opened.identity.server.incarnation);
     let ports =
@@ -63,7 +97,7 @@ fn run_alone(config: &Config, volume: &Volume, stop: &CancellationToken) -> Resu
     api.edit(|copies| drop(copies.insert(config.name.clone(), only)));
     opened.routes = api.routes();
     let mut is_discarded = false;
-    app::serve(app::runtime()?, config, listeners, opened, DataServer::start, async {
+    app::serve(app::runtime()?, config, listeners, opened, start, async {
         let task = stop.run_until_cancelled(become_host(orders, volume)).await;
         is_discarded = task == Some(HostTask::Discard);
         // The end would wait for questions that are open.

@@ -10,7 +10,6 @@ mod control;
 mod executor;
 #[doc(hidden)]
 pub mod fuzzing;
-#[cfg(feature = "kubernetes")]
 mod host;
 #[doc(hidden)]
 pub mod hot_paths;
@@ -30,13 +29,13 @@ mod upkeep;
 
 pub use app::Listeners;
 pub use config::{Addresses, Config, CopiesConfig, Seat};
+pub use host::{HostEntry, create_host_file, run_beside_others};
 pub use ownership::RingSource;
 pub use replication::{discard_copy, found_group};
 pub use run_error::RunError;
 pub use shard_api::Access;
 pub use store::{Durability, StoreConfig};
 pub use transfer::{HandoffLimits, Rests};
-pub use unreplicated::run_beside_others;
 
 /// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the
 /// process itself.
@@ -46,8 +45,9 @@ pub use unreplicated::run_beside_others;
 pub fn run(config: &Config) -> Result<(), RunError> {
     match (&config.copies, &config.addresses.ring_source) {
         (Some(copies), _) => match replication::run(config, copies)? {},
-        #[cfg(feature = "kubernetes")]
-        (None, RingSource::Kubernetes(cluster)) => host::run(config, cluster),
-        (None, RingSource::Coordinator(_)) => unreplicated::run(config),
+        (None, RingSource::Coordinator(_)) if config.replica_logs.is_none() => {
+            unreplicated::run(config)
+        }
+        (None, _) => host::run(config),
     }
 }

@@ -2,12 +2,12 @@
 //! where they listen, which are wanted in the ring, and the options that they run with.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::{self, Display, Formatter};
 use std::path::PathBuf;
 
 use handoff::ClusterId;
 use ring::Placement;
 use serde::{Deserialize, Serialize};
+use shard_api::CopyPorts;
 
 use super::limits::Limits;
 use crate::options::Durability;
@@ -16,6 +16,9 @@ use crate::options::Durability;
 pub(super) const CLUSTER_FORMAT: u32 = 1;
 /// That of a cluster with one. Releases without passwords refuse it, instead of serving everyone.
 const PASSWORD_FORMAT: u32 = 2;
+/// The version of a cluster whose hosts may hold replicas. Releases that recorded replica groups in
+/// this file refuse it, instead of mistaking the shards for unreplicated ones.
+const HOSTS_FORMAT: u32 = 3;
 
 /// The file's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +36,9 @@ pub(super) struct ClusterFile {
     pub(super) copies: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) no_leases: bool,
+    /// The highest id of any replica group that may still exist. A new group needs a higher one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) last_group: Option<u64>,
     #[serde(flatten)]
     pub(super) limits: Limits,
     /// Kept, so that a start without the option does not open the cluster to everyone.
@@ -54,76 +60,33 @@ const fn is_one(copies: &u16) -> bool {
     *copies == 1
 }
 
-/// One server.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+/// One host, and the shard of the same name.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ServerEntry {
     pub(super) name: String,
-    /// Where it has one copy.
+    /// The ports of the host. It uses `resp` and `peer` only while its shard is unreplicated.
     pub(super) ports: Ports,
-    /// Where it has several.
+    /// The ports that are allocated to the replicas on this host, by shard.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) replicas: BTreeMap<String, CopyPorts>,
+    /// Present only until the directory has been converted from format 1 or 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(super) group: Option<GroupEntry>,
+    pub(super) group: Option<LegacyGroup>,
     /// It has retired, and its directory is being deleted.
     #[serde(default)]
     pub(super) removing: bool,
 }
 
-/// The copies of a server.
+/// The replica group of a shard, as formats 1 and 2 recorded it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct GroupEntry {
-    /// Random, and in the directory of each copy.
+pub(super) struct LegacyGroup {
     pub(super) id: u64,
-    /// By their hosts.
+    /// The ports of each replica, by host.
     pub(super) copies: BTreeMap<String, CopyPorts>,
-    /// Until then it has one copy, whose directory is still to be made that of this group.
+    /// If not, the group has one replica, in whose directory it has yet to be bootstrapped.
     pub(super) is_founded: bool,
-    /// A new server gets no keys before it has all its copies.
+    /// Whether the shard is new, and has never been given keys.
     pub(super) is_withheld: bool,
-}
-
-impl GroupEntry {
-    /// One that is to begin with what the server has on this host.
-    pub(super) fn new(id: u64, host: &str) -> Self {
-        let copies = [(host.to_owned(), CopyPorts::default())].into();
-        Self { id, copies, is_founded: false, is_withheld: false }
-    }
-}
-
-impl ServerEntry {
-    /// Of all copies.
-    pub(super) fn all_ports(&self) -> Vec<u16> {
-        let copies = self.group.iter().flat_map(|group| group.copies.values());
-        self.ports.all().into_iter().chain(copies.flat_map(|copy| copy.all())).collect()
-    }
-
-    /// Its only one, or those of its group.
-    pub(super) fn copies(&self) -> Vec<Copy> {
-        match &self.group {
-            Some(group) => group.copies.keys().map(|host| Copy::new(&self.name, host)).collect(),
-            None => vec![Copy::new(&self.name, &self.name)],
-        }
-    }
-}
-
-/// One copy of a server. It has a process, and a directory within that of its host.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Copy {
-    pub(super) server: String,
-    /// Called as the server whose own host it is.
-    pub(super) host: String,
-}
-
-impl Copy {
-    pub(super) fn new(server: &str, host: &str) -> Self {
-        Self { server: server.to_owned(), host: host.to_owned() }
-    }
-}
-
-impl Display for Copy {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let Self { server, host } = self;
-        if server == host { f.write_str(server) } else { write!(f, "{server}@{host}") }
-    }
 }
 
 /// The ports of a server, all on the loopback address; 0 before they are chosen.
@@ -140,21 +103,6 @@ impl Ports {
     }
 }
 
-/// Those of one of several copies.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct CopyPorts {
-    #[serde(flatten)]
-    pub(super) ports: Ports,
-    /// For the other copies.
-    pub(super) copy: u16,
-}
-
-impl CopyPorts {
-    pub(super) const fn all(self) -> [u16; 4] {
-        [self.ports.resp, self.ports.http, self.ports.peer, self.copy]
-    }
-}
-
 /// A file that cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ClusterFileError {
@@ -164,7 +112,7 @@ pub(super) enum ClusterFileError {
     )]
     Unreadable(String),
     #[error(
-        "it has format {0}, this version of ringkv reads up to {PASSWORD_FORMAT}: \
+        "it has format {0}, this version of ringkv reads up to {HOSTS_FORMAT}: \
          start the version that wrote it"
     )]
     UnknownFormat(u32),
@@ -186,7 +134,7 @@ impl ClusterFile {
             return Err(ClusterFileError::Unreadable("it is not as it was written".to_owned()));
         }
         let head: Head = serde_json::from_slice(json).map_err(unreadable)?;
-        if ![CLUSTER_FORMAT, PASSWORD_FORMAT].contains(&head.format) {
+        if !(CLUSTER_FORMAT..=HOSTS_FORMAT).contains(&head.format) {
             return Err(ClusterFileError::UnknownFormat(head.format));
         }
         let file: Self = serde_json::from_slice(json).map_err(unreadable)?;
@@ -199,8 +147,24 @@ impl ClusterFile {
 
     /// The same cluster with this password file, or without one.
     pub(super) fn with_password_file(self, password_file: Option<PathBuf>) -> Self {
-        let format = if password_file.is_some() { PASSWORD_FORMAT } else { CLUSTER_FORMAT };
-        Self { format, password_file, ..self }
+        Self { password_file, ..self }.with_oldest_format()
+    }
+
+    /// The same cluster in the oldest format that no earlier release would misread.
+    pub(super) fn with_oldest_format(self) -> Self {
+        let format = match &self.password_file {
+            _ if self.is_replicated() => HOSTS_FORMAT,
+            Some(_) => PASSWORD_FORMAT,
+            None => CLUSTER_FORMAT,
+        };
+        Self { format, ..self }
+    }
+
+    /// Whether any host may hold replicas, or is about to.
+    pub(super) fn is_replicated(&self) -> bool {
+        let has_replicas =
+            |entry: &ServerEntry| entry.group.is_some() || !entry.replicas.is_empty();
+        self.copies > 1 || self.last_group.is_some() || self.servers.iter().any(has_replicas)
     }
 
     /// The entry of that name, made where there is none.
@@ -208,9 +172,7 @@ impl ClusterFile {
         let index = match self.servers.iter().position(|entry| entry.name == name) {
             Some(index) => index,
             None => {
-                let name = name.to_owned();
-                let ports = Ports::default();
-                self.servers.push(ServerEntry { name, ports, group: None, removing: false });
+                self.servers.push(ServerEntry { name: name.to_owned(), ..ServerEntry::default() });
                 self.servers.len() - 1
             }
         };
@@ -221,16 +183,18 @@ impl ClusterFile {
         self.servers.iter().find(|entry| entry.name == name)
     }
 
-    /// That of a server with several copies.
-    pub(super) fn group(&self, server: &str) -> Option<&GroupEntry> {
-        self.server(server)?.group.as_ref()
+    /// The ports of all hosts and replicas.
+    pub(super) fn internal_ports(&self) -> Vec<u16> {
+        let groups = self.servers.iter().flat_map(|entry| &entry.group).map(|group| &group.copies);
+        let replicas = self.servers.iter().map(|entry| &entry.replicas).chain(groups);
+        let replicas = replicas.flat_map(BTreeMap::values).flat_map(|ports| ports.all());
+        self.servers.iter().flat_map(|entry| entry.ports.all()).chain(replicas).collect()
     }
 
-    /// Every port that is spoken for, but for those of this server.
-    pub(super) fn ports_beside(&self, name: &str) -> Vec<u16> {
-        let others = self.servers.iter().filter(|entry| entry.name != name);
-        let servers = others.flat_map(ServerEntry::all_ports);
-        servers.chain([self.resp_port, self.http_port]).collect()
+    /// Every port that is allocated, except for those in `own`.
+    pub(super) fn ports_beside(&self, own: &[u16]) -> Vec<u16> {
+        let others = self.internal_ports().into_iter().filter(|port| !own.contains(port));
+        others.chain([self.resp_port, self.http_port]).collect()
     }
 }
 
@@ -301,8 +265,8 @@ mod tests {
         let mut cluster = ClusterFile::example();
         assert_eq!(cluster.server_mut("kv-0").ports.peer, 13);
         assert_eq!(cluster.servers.len(), 2);
-        assert_eq!(cluster.ports_beside("kv-1"), [11, 12, 13, 6379, 5000]);
-        assert_eq!(cluster.ports_beside("kv-0"), [0, 0, 0, 6379, 5000]);
+        assert_eq!(cluster.ports_beside(&[0]), [11, 12, 13, 6379, 5000]);
+        assert_eq!(cluster.ports_beside(&[11, 12, 13]), [0, 0, 0, 6379, 5000]);
     }
 
     #[test]
@@ -338,6 +302,20 @@ mod tests {
     }
 
     #[test]
+    fn replicas_raise_the_format_until_they_are_gone() {
+        let fixture = include_str!("../../fixtures/cluster-3.json");
+        let mut cluster = ClusterFile { copies: 3, last_group: Some(9), ..ClusterFile::example() };
+        let ports = CopyPorts { resp: 21, http: 22, peer: 23, copy: 24 };
+        cluster.server_mut("kv-0").replicas.insert("kv-1".into(), ports);
+        let mut cluster = cluster.with_oldest_format();
+        assert_eq!(ClusterFile::from_json(fixture.as_bytes()).as_ref(), Ok(&cluster));
+        (cluster.copies, cluster.last_group) = (1, None);
+        assert!(cluster.is_replicated());
+        cluster.server_mut("kv-0").replicas.clear();
+        assert_eq!(cluster.with_oldest_format(), ClusterFile::example());
+    }
+
+    #[test]
     fn a_file_that_an_editor_saved_again_is_read() {
         let json = ring::seal(FIXTURE);
         let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
@@ -357,8 +335,8 @@ mod tests {
         assert!(matches!(damaged, Err(ClusterFileError::Unreadable(_))), "{damaged:?}");
         let unreadable = ClusterFile::from_json(b"{");
         assert!(matches!(unreadable, Err(ClusterFileError::Unreadable(_))), "{unreadable:?}");
-        let later = ClusterFile::from_json(br#"{"format": 3, "anything": 1}"#);
-        assert_eq!(later, Err(ClusterFileError::UnknownFormat(3)));
+        let later = ClusterFile::from_json(br#"{"format": 4, "anything": 1}"#);
+        assert_eq!(later, Err(ClusterFileError::UnknownFormat(4)));
         let mut twice = ClusterFile::example();
         twice.servers[1].name = "kv-0".into();
         let json = serde_json::to_vec(&twice).expect("serializable");

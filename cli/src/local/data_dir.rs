@@ -6,15 +6,14 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, ensure};
-use handoff::ClusterId;
 
-use super::cluster_file::{ClusterFile, Copy};
+use super::cluster_file::ClusterFile;
 use crate::failure::Failure;
 
 const LOCK_FILE: &str = "LOCK";
 const LOGS: &str = "logs";
 /// In the directory of a host: those of the copies of other servers.
-const GUESTS: &str = "copies";
+pub(super) const GUESTS: &str = "copies";
 
 /// The directory, locked for as long as this value lives.
 #[derive(Debug)]
@@ -62,21 +61,19 @@ impl DataDir {
         &self.root
     }
 
-    /// The directory of one copy of a server.
-    pub(super) fn copy(&self, copy: &Copy) -> PathBuf {
-        let host = self.root.join(&copy.host);
-        if copy.server == copy.host { host } else { host.join(GUESTS).join(&copy.server) }
+    /// The volume of a host.
+    pub(super) fn host(&self, name: &str) -> PathBuf {
+        self.root.join(name)
     }
 
-    /// For work on that directory while no process runs in it.
-    pub(super) fn config(&self, cluster: ClusterId, copy: &Copy) -> kvnode::Config {
-        kvnode::Config::for_directory(copy.server.clone(), cluster, self.copy(copy))
+    /// The directory of all logs.
+    pub(super) fn logs(&self) -> PathBuf {
+        self.root.join(LOGS)
     }
 
-    /// The log of one process.
+    /// The log of a host, or of the router.
     pub(super) fn log(&self, name: &str) -> PathBuf {
-        // The names of a server and a host together may be too long for a file.
-        self.root.join(LOGS).join(format!("{name:.240}.log"))
+        self.logs().join(format!("{name}.log"))
     }
 
     /// The ring document.
@@ -120,14 +117,15 @@ impl DataDir {
         replace(&self.cluster_file(), ring::seal(&json).as_bytes())
     }
 
-    /// Deletes all that a copy of a server left behind, and the directory of its host with the last
-    /// one. Nothing there is no error.
-    pub(super) fn delete(&self, copy: &Copy) -> anyhow::Result<()> {
-        let (path, host) = (self.copy(copy), self.root.join(&copy.host));
+    /// Deletes the volume of a host, if it exists. Data of other shards that was set aside stays.
+    pub(super) fn delete(&self, host: &str) -> anyhow::Result<()> {
+        let path = self.host(host);
+        let is_ours =
+            |entry: &fs::DirEntry| ["store", "host.json"].iter().any(|it| entry.file_name() == *it);
         let delete = |entry: io::Result<fs::DirEntry>| match entry? {
             entry if entry.file_name() == GUESTS => Ok(()),
             // A link may lead to a disk on which others have files, too.
-            entry if path.is_symlink() && entry.file_name() != "store" => Ok(()),
+            entry if path.is_symlink() && !is_ours(&entry) => Ok(()),
             entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
             entry => fs::remove_file(entry.path()),
         };
@@ -135,31 +133,14 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
             deleted => deleted.with_context(|| format!("delete {}", path.display()))?,
         }
-        remove_empty(&path, &host);
+        // These stay if they are not empty, or are mount points.
+        let _ = fs::remove_dir(path.join(GUESTS));
+        let _ = fs::remove_dir(path);
         Ok(())
-    }
-
-    /// Deletes a copy of this group. Other data there is renamed, to the path that is given back.
-    pub(super) fn discard(
-        &self,
-        cluster: ClusterId,
-        copy: &Copy,
-        group: u64,
-    ) -> anyhow::Result<Option<PathBuf>> {
-        let aside = kvnode::discard_copy(&self.config(cluster, copy), group)?;
-        remove_empty(&self.copy(copy), &self.root.join(&copy.host));
-        Ok(aside)
     }
 
     fn cluster_file(&self) -> PathBuf {
         self.root.join("cluster.json")
-    }
-}
-
-/// Removes the directories of a copy and of its host, where they are empty and no mount points.
-fn remove_empty(copy: &Path, host: &Path) {
-    for dir in [copy, &host.join(GUESTS), host] {
-        let _ = fs::remove_dir(dir);
     }
 }
 
@@ -211,22 +192,21 @@ mod tests {
         assert!(error.to_string().contains("in use by another `ringkv local`"), "{error}");
         drop(first);
         let data = DataDir::open(directory.path()).expect("free again");
-        let copy = Copy::new("kv-1", "kv-1");
-        fs::create_dir_all(data.copy(&copy).join("store")).expect("made");
+        fs::create_dir_all(data.host("kv-1").join("store")).expect("made");
         for _ in ["deleted", "nothing to do"] {
-            data.delete(&copy).expect("gone");
-            assert!(!data.copy(&copy).exists());
+            data.delete("kv-1").expect("gone");
+            assert!(!data.host("kv-1").exists());
         }
     }
 
     #[test]
     fn behind_a_link_only_the_store_is_deleted() {
         let [root, disk] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
-        let (data, copy) = (DataDir::open(root.path()).expect("free"), Copy::new("kv-1", "kv-1"));
-        std::os::unix::fs::symlink(disk.path(), data.copy(&copy)).expect("linked");
+        let data = DataDir::open(root.path()).expect("free");
+        std::os::unix::fs::symlink(disk.path(), data.host("kv-1")).expect("linked");
         let inside = ["store", "photos"].map(|name| disk.path().join(name));
         inside.iter().try_for_each(fs::create_dir).expect("made");
-        data.delete(&copy).expect("gone");
+        data.delete("kv-1").expect("gone");
         assert_eq!(inside.map(|path| path.exists()), [false, true]);
     }
 

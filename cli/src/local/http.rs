@@ -15,11 +15,11 @@ use axum::routing::{get, post};
 use rebalance::{Change, ChangeError, Coordinator, Preview, Status};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use shard_api::{Accepted, Membership, Problem, Secret};
+use shard_api::{Accepted, CopyPorts, HostAddresses, Membership, PortRequest, Problem, Secret};
 
 use super::MAX_SERVERS;
 use super::cluster_file::{check_hosts, check_name};
-use super::fleet::Fleet;
+use super::controller::Controller;
 use crate::cluster_api::{CopiesOfEach, GoOnWith, Scale, WhichServers};
 
 /// How long a question about a membership that has not changed is held.
@@ -30,11 +30,7 @@ const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
 const TOO_FEW: &str = "too few servers";
 
 /// What the handlers share.
-#[derive(Clone)]
-pub(super) struct Api {
-    pub(super) coordinator: Coordinator,
-    pub(super) fleet: Arc<Fleet>,
-}
+type Api = Arc<Controller>;
 
 /// A JSON answer, or a problem.
 type Answer<T> = Result<(StatusCode, Json<T>), Refusal>;
@@ -49,6 +45,8 @@ pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
         .route("/copies", post(copies))
         .route("/plan", get(plan))
         .route("/membership", get(membership))
+        .route("/hosts", post(hosts))
+        .route("/replica-ports", post(replica_ports))
         .route("/accept-data-loss", post(accept_data_loss))
         .route("/accept-lost-copies", post(accept_lost_copies))
         .route("/hash-tags", post(add_hash_tags))
@@ -109,7 +107,7 @@ async fn status(
         let age = if moving { COUNT_AGE_MOVING } else { COUNT_AGE_IDLE };
         status = api.coordinator.status_counted(age).await;
     }
-    Ok((StatusCode::OK, Json(api.fleet.with_copies(&status))))
+    Ok((StatusCode::OK, Json(api.with_replicas(&status))))
 }
 
 async fn add_server(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
@@ -152,7 +150,7 @@ async fn copies(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> 
     check_hosts(api.fleet.cluster().wanted.len(), copies).map_err(|why| {
         Refusal::new(409, TOO_FEW, format!("{why}; `ringkv scale 3` adds servers"))
     })?;
-    api.fleet.wish_copies(copies).map_err(not_kept)?;
+    api.fleet.edit(|cluster| cluster.copies = copies).map_err(not_kept)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
@@ -197,6 +195,28 @@ async fn membership(
     }
 }
 
+/// A long poll by which hosts find each other. The body holds the addresses that the host knows.
+async fn hosts(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> Answer<HostAddresses> {
+    let known: HostAddresses = parse_some(&body?, "the address of each host")?;
+    let mut cluster = api.fleet.watch();
+    let changed = cluster.wait_for(|cluster| api.fleet.host_addresses(cluster) != known);
+    let _ = tokio::time::timeout(MEMBERSHIP_WAIT, changed).await.is_ok();
+    Ok((StatusCode::OK, Json(api.fleet.host_addresses(&api.fleet.cluster()))))
+}
+
+async fn replica_ports(
+    State(api): State<Api>,
+    body: Result<Bytes, BytesRejection>,
+) -> Answer<CopyPorts> {
+    let request: PortRequest = parse_some(&body?, "the \"host\" and \"shard\" of a replica")?;
+    let ports = api.fleet.allocate_ports(request);
+    let ports = ports.map_err(|error| Refusal::new(409, "no ports", format!("{error:#}")))?;
+    Ok((StatusCode::OK, Json(ports)))
+}
+
 async fn accept_data_loss(
     State(api): State<Api>,
     body: Result<Bytes, BytesRejection>,
@@ -212,7 +232,7 @@ async fn accept_lost_copies(
 ) -> Answer<Accepted> {
     let GoOnWith { name, host } =
         parse_some(&body?, "the \"name\" of a server and the \"host\" of its last copy")?;
-    let accepted = api.fleet.accept_lost_copies(&name, &host).await;
+    let accepted = api.accept_lost_copies(&name, &host).await;
     accepted.map_err(|error| Refusal::new(409, "not accepted", format!("{name}: {error:#}")))?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
@@ -222,7 +242,7 @@ async fn add_hash_tags(State(api): State<Api>) -> Answer<Accepted> {
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
 
-impl Api {
+impl Controller {
     /// Refuses to leave fewer servers than each has copies.
     fn keep_hosts(&self, n_servers: usize) -> Result<(), Refusal> {
         check_hosts(n_servers, self.fleet.cluster().copies).map_err(|why| {

@@ -3,6 +3,7 @@
 //! The child writes to the file itself, not through a pipe, so that its log is whole even after
 //! its supervisor was killed.
 
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
@@ -14,9 +15,44 @@ const MAX_READ_BYTES: u64 = 256 << 10;
 /// A longer line is cut where it is shown.
 const MAX_LINE_CHARS: usize = 500;
 
+/// Follows all logs in a directory, including those that hosts create for their replicas.
+#[derive(Debug)]
+pub(super) struct Logs {
+    dir: PathBuf,
+    /// By the name of the process.
+    files: BTreeMap<String, LogFile>,
+}
+
+impl Logs {
+    /// Skips what earlier runs have logged.
+    pub(super) fn open(dir: PathBuf) -> Self {
+        let files = list(&dir).filter_map(|(name, path)| Some((name, LogFile::open(&path).ok()?)));
+        Self { files: files.collect(), dir }
+    }
+
+    /// The errors that were logged since the last call, each prefixed with the name of its process.
+    pub(super) fn poll(&mut self) -> Vec<String> {
+        let mut errors = Vec::new();
+        for (name, path) in list(&self.dir) {
+            let new = LogFile { path, offset: 0, partial: Vec::new() };
+            match self.files.entry(name.clone()).or_insert(new).look() {
+                Ok(lines) => errors.extend(lines.iter().map(|line| format!("{name}: {line}"))),
+                Err(error) => tracing::debug!(name, %error, "cannot read the log"),
+            }
+        }
+        errors
+    }
+}
+
+fn list(dir: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<> {
+    fs::read_dir(dir).into_iter().flatten().flatten().filter_map(|file| {
+        Some((file.file_name().to_str()?.strip_suffix(".log")?.to_owned(), file.path()))
+    })
+}
+
 /// Follows one log.
 #[derive(Debug)]
-pub(super) struct LogFile {
+struct LogFile {
     path: PathBuf,
     offset: u64,
     partial: Vec<u8>,
@@ -24,7 +60,7 @@ pub(super) struct LogFile {
 
 impl LogFile {
     /// Follows the log from its present end.
-    pub(super) fn open(path: &Path) -> io::Result<Self> {
+    fn open(path: &Path) -> io::Result<Self> {
         // Nobody writes to it yet, and a new name needs no space on the disk.
         if fs::metadata(path).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
             fs::rename(path, path.with_extension("log.1"))?;
@@ -33,13 +69,8 @@ impl LogFile {
         Ok(Self { path: path.to_owned(), offset, partial: Vec::new() })
     }
 
-    /// Where the child writes: always at the end, also after the file was shortened.
-    pub(super) fn writer(&self) -> io::Result<File> {
-        writer(&self.path)
-    }
-
     /// The lines about trouble that were written since the last look.
-    pub(super) fn look(&mut self) -> io::Result<Vec<String>> {
+    fn look(&mut self) -> io::Result<Vec<String>> {
         let mut file = File::open(&self.path)?;
         let len = file.metadata()?.len();
         if len < self.offset {
@@ -83,9 +114,11 @@ fn is_trouble(line: &str) -> bool {
     level == Some("ERROR")
         || ["ringkv: ", "error: "].iter().any(|start| line.starts_with(start))
         || line.contains(" panicked at ")
+        || level == Some("WARN") && line.contains(" started again ")
 }
 
-fn writer(path: &Path) -> io::Result<File> {
+/// Opens a log for a child process, which always appends, also after the file was truncated.
+pub(super) fn writer(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
 
@@ -93,13 +126,13 @@ fn writer(path: &Path) -> io::Result<File> {
 mod tests {
     use std::io::Write;
 
-    use super::{LogFile, MAX_LOG_BYTES};
+    use super::{LogFile, Logs, MAX_LOG_BYTES, writer};
 
     #[test]
     fn only_whole_lines_about_trouble_are_shown() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut log = LogFile::open(&directory.path().join("kv-0.log")).expect("made");
-        let mut writer = log.writer().expect("writable");
+        let mut writer = writer(&log.path).expect("writable");
         let mut look = |text: &str| {
             writer.write_all(text.as_bytes()).expect("writable");
             log.look().expect("readable")
@@ -110,6 +143,17 @@ mod tests {
         assert_eq!(look("ringkv: no port\n"), ["ringkv: no port"]);
         let panic = "thread 'main' (7) panicked at kvnode/src/app.rs:1:1:";
         assert_eq!(look(&format!("{panic}\nboom\n")), [panic]);
+    }
+
+    #[test]
+    fn new_logs_are_followed_from_their_start_and_old_ones_from_their_end() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let write = |name| std::fs::write(directory.path().join(name), "ringkv: no port\n");
+        write("kv-0.log").expect("writable");
+        let mut logs = Logs::open(directory.path().to_owned());
+        write("kv-0@kv-1.log").expect("writable");
+        assert_eq!(logs.poll(), ["kv-0@kv-1: ringkv: no port"]);
+        assert_eq!(logs.poll(), [""; 0]);
     }
 
     #[test]

@@ -7,6 +7,7 @@ use clap::Parser as _;
 use kvnode::Rests;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 use tokio_util::task::LocalPoolHandle;
 
 use super::role::{Role, Stop};
@@ -37,16 +38,17 @@ pub(super) async fn run(
     stop: &mut Stop,
 ) -> anyhow::Result<Option<String>> {
     let Processors { threads, rests } = processors.clone();
-    let (asked, stopped) = oneshot::channel::<()>();
-    let stopped = async {
-        // Without a sender it is time to end as well.
-        let _ = stopped.await;
-    };
-    let arguments = ["ringkv".into()].into_iter().chain(arguments);
+    let stopped = CancellationToken::new();
+    let asked = stopped.clone().drop_guard();
+    let line = ["ringkv".into()].into_iter().chain(arguments.clone());
     let work: Box<dyn FnOnce() -> Result<(), Failure> + Send> =
-        match Cli::try_parse_from(arguments)?.command {
-            Command::Node(args) => Box::new(move || node::run_part(args, rests, &threads, stopped)),
-            Command::Router(args) => Box::new(move || router::run_part(args, &threads, stopped)),
+        match Cli::try_parse_from(line)?.command {
+            Command::Node(args) => {
+                Box::new(move || node::run_part(args, arguments, rests, &threads, &stopped))
+            }
+            Command::Router(args) => {
+                Box::new(move || router::run_part(args, &threads, stopped.cancelled_owned()))
+            }
             _ => bail!("only servers and routers can be parts of a process"),
         };
     let (sender, mut ended) = oneshot::channel();

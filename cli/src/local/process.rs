@@ -3,65 +3,44 @@
 use std::ffi::OsString;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
-use std::pin::pin;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::Context;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::timeout;
 
-use super::log_file::LogFile;
+use super::log_file;
 use super::role::{Role, Stop};
 
-/// How often its log is looked at for trouble.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
-
-/// Runs this program with the arguments, and shows what its log says of trouble. Answers how it
-/// ended; `None` if it was stopped.
+/// Runs this program with the arguments. Returns how it exited, or `None` if it was stopped.
 pub(super) async fn run(
     role: &Role,
     arguments: Vec<OsString>,
     stop: &mut Stop,
 ) -> anyhow::Result<Option<String>> {
-    let opened = LogFile::open(&role.log);
-    let mut log = opened.with_context(|| format!("open the log {}", role.log.display()))?;
+    let opened = log_file::writer(&role.log);
+    let log = opened.with_context(|| format!("open the log {}", role.log.display()))?;
     let mut child = Command::from(shell::program::command().context("find this program")?)
         .args(arguments)
         .stdin(Stdio::piped())
-        .stdout(log.writer().context("open its log")?)
-        .stderr(log.writer().context("open its log")?)
+        .stdout(log.try_clone().context("open its log")?)
+        .stderr(log)
         // A group of its own: Ctrl-C reaches the supervisor alone, which stops all in order.
         .process_group(0)
         .spawn()
         .context("start the process")?;
     // The process ends when this pipe does, so it never outlives its supervisor.
     let stdin = child.stdin.take();
-    let mut looks = interval(LOOK_EVERY);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut kill = pin!(role.kill.notified());
-    let status = loop {
-        tokio::select! {
-            status = child.wait() => break Some(status),
-            _ = looks.tick() => show_trouble(role, &mut log),
-            // The loop goes on until the process has exited, which one in uninterruptible disk
-            // sleep has not: a second process must not be started on its store.
-            () = &mut kill => {
-                kill.set(role.kill.notified());
-                if let Err(error) = child.start_kill() {
-                    role.console.say(&format!("{} cannot be killed: {error}", role.name));
-                }
-            }
-            grace = &mut *stop => {
-                // Unlike a signal that is not lost on a copy that is just beginning anew.
-                drop(stdin);
-                end(role, &mut child, grace.unwrap_or_default()).await;
-                break None;
-            }
+    let status = tokio::select! {
+        status = child.wait() => Some(status),
+        grace = stop => {
+            drop(stdin);
+            end(role, &mut child, grace.unwrap_or_default()).await;
+            None
         }
     };
-    show_trouble(role, &mut log);
     Ok(status.map(|status| format!("{}; its log is {}", describe(status), role.log.display())))
 }
 
@@ -80,17 +59,6 @@ async fn end(role: &Role, child: &mut Child, grace: Duration) {
         if let Err(error) = child.kill().await {
             role.console.say(&format!("{} cannot be killed: {error}", role.name));
         }
-    }
-}
-
-fn show_trouble(role: &Role, log: &mut LogFile) {
-    match log.look() {
-        Ok(lines) => {
-            for line in lines {
-                role.console.say(&format!("{}: {line}", role.name));
-            }
-        }
-        Err(error) => tracing::debug!(name = role.name, %error, "cannot read the log"),
     }
 }
 

@@ -1,10 +1,9 @@
 //! Shell. A server or the router, whatever it runs in.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::{Notify, oneshot};
+use tokio::sync::oneshot;
 
 use crate::bars::Console;
 use crate::figures;
@@ -18,8 +17,6 @@ pub(super) struct Role {
     /// For a process of its own.
     pub(super) log: PathBuf,
     pub(super) console: Console,
-    /// Kills its current process, which is then restarted.
-    pub(super) kill: Arc<Notify>,
 }
 
 impl Role {

@@ -44,6 +44,7 @@ fn made(args: &LocalArgs, id: ClusterId) -> ClusterFile {
         max_bytes_per_second: args.max_bytes_per_second.filter(|rate| *rate > 0),
         copies: args.copies.unwrap_or(1),
         no_leases: args.leases == Some(false),
+        last_group: None,
         limits: args.limits,
         password_file: None,
         wanted: first_names(args.nodes.unwrap_or(DEFAULT_NODES)),

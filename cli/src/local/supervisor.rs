@@ -1,6 +1,6 @@
 //! Shell. The life of a local cluster: everything started, watched, and stopped in order.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -15,14 +15,15 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 
 use super::cluster_file::ClusterFile;
+use super::controller::Controller;
 use super::data_dir::DataDir;
 use super::fleet::{Fleet, Meeting};
-use super::http::{self, Api};
 use super::keeper::{Keeper, Place};
 use super::limits::Limits;
+use super::log_file::Logs;
 use super::role::Role;
 use super::secrets::Secrets;
-use super::{ready, scheduling};
+use super::{http, ready, scheduling};
 use crate::bars::{Console, ProgressView};
 use crate::cluster_client::ClusterClient;
 use crate::copy_news::CopyNews;
@@ -33,6 +34,7 @@ use crate::reasons::{self, Reasons};
 const ROUTER_GRACE: Duration = Duration::from_secs(12);
 /// How often it is looked whether all servers are ready, and how far a change is.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+const POLL_LOGS_EVERY: Duration = Duration::from_millis(250);
 /// After how long a user is told what a start waits for, and how often what has changed in that.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -87,40 +89,38 @@ pub(super) async fn run(
     let resp = SocketAddr::new(public.ip(), cluster.resp_port);
     let meeting = Meeting { reached_at, coordinator_url, secrets };
     let arguments = router_arguments(resp, public, &meeting, clients_max, cluster.limits);
-    let fleet =
-        Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone(), replace_after));
-    let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
+    let mut logs = Logs::open(data.logs());
+    let fleet = Arc::new(Fleet::new(data, cluster, console.clone(), meeting, place.clone()));
+    let (addresses, directory) = tokio::sync::watch::channel(BTreeMap::new());
+    let coordinator = Coordinator::start(config, store, directory)
         .await
         .map_err(|error| Failure::storage(error.into()))?;
     resume_change(&coordinator, &wanted)?;
     // One listener until the end: what is asked while another takes its place would be lost.
     let mut signals = Shutdown::listen(false).context("listen for signals")?;
 
-    let api = Api { coordinator: coordinator.clone(), fleet: Arc::clone(&fleet) };
+    let controller =
+        Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, replace_after));
+    let api = Arc::clone(&controller);
     let http =
         tokio::spawn(net::http::serve(listener, http::routes(api, token), std::future::pending()));
     fleet.start_known()?;
-    let (name, log) = ("router".to_owned(), fleet.data().log("router"));
-    let role = Role { name, log, console: console.clone(), kill: Arc::default() };
+    let (name, log) = ("router".to_owned(), fleet.data.log("router"));
+    let role = Role { name, log, console: console.clone() };
     let router = Keeper::start(role, place, Box::new(move || Ok(arguments.clone())));
 
     let mut tasks = JoinSet::new();
-    tasks.spawn(start_wanted(coordinator.clone(), Arc::clone(&fleet)));
-    tasks.spawn(remove_retired(coordinator.clone(), Arc::clone(&fleet)));
-    tasks.spawn(Arc::clone(&fleet).tend_copies());
-    let url = ready::url(public);
-    tasks.spawn(watch(coordinator.clone(), Arc::clone(&fleet), console.clone(), url));
-    let announcing = announce(&coordinator, &fleet, resp, public, &console);
+    tasks.spawn(Arc::clone(&controller).run());
+    tasks.spawn(watch(Arc::clone(&controller), console.clone(), ready::url(public)));
     tokio::select! {
         _ = signals.asked() => {}
-        result = announcing => {
-            result?;
-            signals.asked().await;
-        }
+        Err(failure) = announce(&controller, resp, public, &console) => return Err(failure),
+        () = show_errors(&mut logs, &console) => {}
     }
 
     tasks.shutdown().await;
     stop(router, &fleet, &console, signals).await;
+    logs.poll().iter().for_each(|line| console.say(line));
     http.abort();
     Ok(())
 }
@@ -168,8 +168,7 @@ fn router_arguments(
 
 /// Says once that the cluster serves, and until then what is waited for.
 async fn announce(
-    coordinator: &Coordinator,
-    fleet: &Fleet,
+    controller: &Controller,
     resp: SocketAddr,
     http: SocketAddr,
     console: &Console,
@@ -178,10 +177,11 @@ async fn announce(
     let clock = SystemClock::new();
     let (mut told, mut waiting) = (clock.monotonic(), String::new());
     loop {
-        let status = fleet.with_copies(&coordinator.status());
+        let status = controller.with_replicas(&controller.coordinator.status());
         let router_ready = router.is_ok("/readyz").await;
         if router_ready && is_serving(&status) {
-            let (data, password) = (fleet.data().root(), fleet.cluster().password_file);
+            let fleet = &controller.fleet;
+            let (data, password) = (fleet.data.root(), fleet.cluster().password_file);
             Console::print(&ready::text(&status, data, resp, http, password.as_deref()));
             return Ok(());
         }
@@ -202,39 +202,16 @@ fn is_serving(status: &Status) -> bool {
     started && !status.servers.is_empty() && status.servers.iter().all(|server| server.ready)
 }
 
-/// Starts servers as they are asked for.
-async fn start_wanted(coordinator: Coordinator, fleet: Arc<Fleet>) {
-    let mut wanted = coordinator.watch_wanted();
+/// Shows the errors that other processes log. Never returns.
+async fn show_errors(logs: &mut Logs, console: &Console) {
     loop {
-        let names = wanted.borrow_and_update().clone();
-        fleet.start(&names);
-        if wanted.changed().await.is_err() {
-            return;
-        }
-    }
-}
-
-/// Removes servers as they retire.
-async fn remove_retired(coordinator: Coordinator, fleet: Arc<Fleet>) {
-    let mut removable = coordinator.watch_removable();
-    loop {
-        let names: BTreeSet<String> = removable.borrow_and_update().clone();
-        for name in names {
-            if !coordinator.claim_removal(&name) {
-                continue;
-            }
-            if let Err(error) = fleet.remove(&name).await {
-                tracing::error!(name, error = format!("{error:#}"), "cannot remove the server");
-            }
-        }
-        if removable.changed().await.is_err() {
-            return;
-        }
+        sleep(POLL_LOGS_EVERY).await;
+        logs.poll().iter().for_each(|line| console.say(line));
     }
 }
 
 /// Shows changes of the ring as they go on, and what they wait for.
-async fn watch(coordinator: Coordinator, fleet: Arc<Fleet>, console: Console, url: String) {
+async fn watch(controller: Arc<Controller>, console: Console, url: String) {
     let mut view = ProgressView::new(console);
     let (mut reasons, mut copies) = (Reasons::default(), CopyNews::default());
     let clock = SystemClock::new();
@@ -242,7 +219,7 @@ async fn watch(coordinator: Coordinator, fleet: Arc<Fleet>, console: Console, ur
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let status = fleet.with_copies(&coordinator.status());
+        let status = controller.with_replicas(&controller.coordinator.status());
         view.show(&status);
         copies.observe(&status).iter().for_each(|news| view.say(news));
         for reason in reasons.observe(clock.monotonic(), &reasons::of(&status, &url)) {

@@ -85,7 +85,7 @@ impl Cluster {
     fn check_locked(&self) {
         let file: Value = serde_json::from_str(&self.read("data/cluster.json")).expect("JSON");
         let server = &file["servers"][0];
-        let replica = &server["group"]["copies"]["kv-0"];
+        let replica = &server["replicas"]["kv-0"];
         let ports = if replica.is_object() { replica } else { &server["ports"] };
         let port = |name: &str| ports[name].as_u64().and_then(|it| it.try_into().ok()).expect(name);
         for port in [self.resp, port("resp")] {
@@ -97,6 +97,7 @@ impl Cluster {
             (self.http, "POST", "/add-server"),
             (self.coordinator, "POST", "/add-server"),
             (self.coordinator, "GET", "/membership"),
+            (self.coordinator, "POST", "/replica-ports"),
             (port("http"), "GET", "/admin/v1/state"),
         ] {
             let reply = http(port, method, path).expect("a reply");

@@ -1,5 +1,5 @@
-//! Pure. The groups of copies of one cluster: which there are, by what the hosts say, and where each
-//! server is reached. Nothing here is stored: another operator finds it all out again.
+//! Pure. The replica groups of one cluster, as the hosts report them, and where each shard is
+//! reached. Nothing here is persisted: after a restart it is all derived from the reports again.
 
 mod orders;
 #[cfg(test)]
@@ -170,6 +170,16 @@ impl Groups {
         self.by_server.iter().map(of_group).collect()
     }
 
+    /// The group of a shard, if it is replicated.
+    pub fn get(&self, shard: &str) -> Option<&CopyGroup> {
+        self.by_server.get(shard).map(|group| &group.copies)
+    }
+
+    /// The groups of all replicated shards.
+    pub fn all(&self) -> impl Iterator<Item = &CopyGroup> {
+        self.by_server.values().map(|group| &group.copies)
+    }
+
     /// The reports that were last passed to [`Self::learn`].
     pub const fn hosts(&self) -> &Hosts {
         &self.hosts
@@ -218,8 +228,8 @@ impl Groups {
         desired.replication_factor > 1 || !self.by_server.is_empty()
     }
 
-    /// What a pod runs that is no host.
-    fn only_copy(&self, host: &str) -> Option<&HostedCopy> {
+    /// The unreplicated shard that this host serves itself, if it responds and does so.
+    pub fn only_copy(&self, host: &str) -> Option<&HostedCopy> {
         self.hosts.answering(host)?.copies.get(host).filter(|copy| copy.group.is_none())
     }
 

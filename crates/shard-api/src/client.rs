@@ -11,8 +11,9 @@ use serde::de::DeserializeOwned;
 
 use crate::Secret;
 use crate::types::{
-    Accepted, CopyState, Count, CountRequest, Counted, HostOrder, HostState, Membership, NodeState,
-    Problem, Request, Roster, SAMPLED_RECORDS, TagAnswer, TagRequest,
+    Accepted, CopyPorts, CopyState, Count, CountRequest, Counted, HostAddresses, HostOrder,
+    HostState, Membership, NodeState, PortRequest, Problem, Request, Roster, SAMPLED_RECORDS,
+    TagAnswer, TagRequest,
 };
 
 /// Records that a node is asked to count at a time: few enough to be counted well within any time
@@ -161,6 +162,25 @@ impl NodeClient {
     ) -> Result<Membership, ClientError> {
         let query = after(known);
         self.ask(coordinator, Method::GET, &format!("membership{query}"), Bytes::new()).await
+    }
+
+    /// `POST /hosts` of `ringkv local`: the addresses of all hosts. While they equal `known`, the
+    /// response takes about a second.
+    pub async fn hosts(
+        &self,
+        supervisor: &str,
+        known: &HostAddresses,
+    ) -> Result<HostAddresses, ClientError> {
+        self.ask(supervisor, Method::POST, "hosts", encode(supervisor, known)?).await
+    }
+
+    /// `POST /replica-ports` of `ringkv local`: free ports for a replica that is about to start.
+    pub async fn replica_ports(
+        &self,
+        supervisor: &str,
+        request: &PortRequest,
+    ) -> Result<CopyPorts, ClientError> {
+        self.ask(supervisor, Method::POST, "replica-ports", encode(supervisor, request)?).await
     }
 
     async fn ask<A: DeserializeOwned>(

@@ -16,7 +16,9 @@ use handoff::{
     ClusterId, Decisions, Epoch, Handoff, HandoffId, Head, Incarnation, Server, Side, SourceState,
     TargetState, Terms,
 };
-pub use host::{CopyPorts, CopyWish, HostOrder, HostState, HostTask, HostedCopy};
+pub use host::{
+    CopyPorts, CopyWish, HostAddresses, HostOrder, HostState, HostTask, HostedCopy, PortRequest,
+};
 use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use tag_migration::{TagAnswer, TagRequest, TagStep, TaggedRecord};

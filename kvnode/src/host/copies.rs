@@ -2,44 +2,39 @@
 //! decides nothing, and needs nobody to go on as it is.
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use axum::Router;
 use axum::http::{Method, StatusCode, header};
 use axum::routing::get;
 use bytes::Bytes;
-use crd::api::ClusterName;
-use crd::names::{COPY_PORTS, Names};
 use futures_util::future::join_all;
 use net::TcpListener;
 use net::http::HttpClient;
-use shard_api::{
-    CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts, NodeClient,
-};
+use shard_api::{CopyPorts, CopyWish, HostOrder, HostTask, HostWatch, HostedCopy, Hosts};
 use tokio::sync::watch;
-use tokio::time::timeout;
+use tokio::time::{Instant, sleep_until, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::api::{HostApi, Orders, outdated};
-use super::process::Process;
+use super::process::{MAX_SILENCE, Process, own_address};
 use super::volume::{Entries, Entry, Volume};
-use super::{metrics, neighbours, roster};
+use super::{metrics, platform, roster};
 use crate::admin::{METRICS_TYPE, Refused, for_those_who_know, limit_copies};
 use crate::app;
 use crate::config::Config;
 use crate::run_error::RunError;
 
-/// How long a copy may be silent. Without news it answers after a second.
-const MAX_SILENCE: Duration = Duration::from_secs(2);
+/// How long replicas may take to exit before they are killed. They limit that time themselves,
+/// unless they hang.
+const MAX_STOP_TIME: Duration = Duration::from_secs(15);
 /// Before a founding that has failed is tried again.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 struct Host<'a> {
     config: &'a Config,
-    names: Names<'a>,
     volume: Volume,
     entries: Entries,
     running: BTreeMap<String, AbortOnDropHandle<()>>,
@@ -52,7 +47,6 @@ struct Host<'a> {
 /// Until the process is to end, or the volume is that of a server with one copy again.
 pub(super) async fn run(
     config: &Config,
-    cluster: &ClusterName,
     entries: Entries,
     stop: &CancellationToken,
 ) -> Result<(), RunError> {
@@ -62,7 +56,6 @@ pub(super) async fn run(
     let watch = HostWatch::new(config.cluster, config.access.token.as_ref());
     let host = Host {
         config,
-        names: Names(&cluster.name),
         volume: Volume::new(config),
         entries,
         running: BTreeMap::new(),
@@ -76,25 +69,42 @@ pub(super) async fn run(
     tokio::select! {
         () = host.work(orders) => Ok(()),
         () = shard_api::serve(listener, routes, never) => Ok(()),
-        Err(error) = neighbours::follow(cluster, config.data_dir.clone(), watch) => {
-            Err(RunError::ended("watch of the other pods", &error))
-        }
+        Err(error) = platform::discover(config, watch) => Err(error),
     }
 }
 
 impl Host<'_> {
     async fn work(mut self, mut orders: Orders) {
-        let stop = self.stop.clone();
+        let (stop, mut changes) = (self.stop.clone(), self.api.state.subscribe());
         let obeying = async {
-            loop {
+            while !stop.is_cancelled() {
                 self.start_all().await;
-                if let Ok((order, done)) = timeout(RETRY_AFTER, orders.next()).await {
-                    let _ = done.send(self.obey(order).await);
+                let retry = Instant::now() + RETRY_AFTER;
+                loop {
+                    tokio::select! {
+                        (order, done) = orders.next() => {
+                            let _ = done.send(self.obey(order).await);
+                            break;
+                        }
+                        Ok(()) = changes.changed() => self.restore_host_file().await,
+                        () = sleep_until(retry) => break,
+                    }
                 }
             }
         };
         stop.run_until_cancelled::<_>(obeying).await.unwrap_or(());
-        join_all(self.running.into_values()).await;
+        if timeout(MAX_STOP_TIME, join_all(self.running.into_values())).await.is_err() {
+            tracing::error!("some replicas did not exit in time; killing them");
+        }
+    }
+
+    /// If the volume is wiped while the host runs, its replicas restart empty and get snapshots.
+    /// Without the host file, the next start of the host would not recognize them.
+    async fn restore_host_file(&self) {
+        let entries = self.entries.clone();
+        if let Err(Refused(problem)) = self.volume.work(move |it| it.restore(&entries)).await {
+            tracing::debug!(%problem, "the host file is missing and cannot be written");
+        }
     }
 
     async fn obey(&mut self, order: HostOrder) -> Result<(), Refused> {
@@ -178,27 +188,16 @@ impl Host<'_> {
     }
 
     async fn start(&mut self, server: &str, entry: Entry) -> Result<(), Refused> {
-        let (ports, name) = (self.ports(server).ok_or_else(outdated)?, server.to_owned());
+        self.ports(server).ok_or_else(outdated)?;
+        let name = server.to_owned();
         if !entry.is_founded {
             self.volume.work(move |it| it.found(&name, entry.group)).await?;
             self.record(server, Some(Entry { is_founded: true, ..entry })).await?;
         }
-        let at = |port| SocketAddr::new(self.config.addresses.http.ip(), port).to_string().into();
-        let options: [(&str, OsString); 8] = [
-            ("--name", server.into()),
-            ("--host", self.config.name.clone().into()),
-            ("--group", entry.group.to_string().into()),
-            ("--data", self.volume.dir(server).into()),
-            ("--resp", at(ports.resp)),
-            ("--http", at(ports.http)),
-            ("--peer", at(ports.peer)),
-            ("--copy", at(ports.copy)),
-        ];
         let process = Process {
+            config: self.config.clone(),
             server: server.to_owned(),
-            arguments: options.into_iter().flat_map(|(name, value)| [name.into(), value]).collect(),
-            http: SocketAddr::new(self.own_address(), ports.http).to_string(),
-            client: NodeClient::new(MAX_SILENCE).with_token(self.config.access.token.as_ref()),
+            group: entry.group,
             api: self.api.clone(),
             hosts: self.hosts.clone(),
             stop: self.stop.clone(),
@@ -209,14 +208,7 @@ impl Host<'_> {
 
     /// `None` for a name that no server of this cluster can have.
     fn ports(&self, server: &str) -> Option<CopyPorts> {
-        let ordinal = u16::try_from(self.names.ordinal(server)?).ok()?;
-        let [resp, http, peer, copy] = COPY_PORTS.map(|first| first + ordinal);
-        Some(CopyPorts { resp, http, peer, copy })
-    }
-
-    fn own_address(&self) -> IpAddr {
-        let bound = self.config.addresses.http.ip();
-        if bound.is_unspecified() { Ipv4Addr::LOCALHOST.into() } else { bound }
+        platform::initial_ports(self.config, server)
     }
 
     fn routes(&self) -> Router {
@@ -228,7 +220,7 @@ impl Host<'_> {
                 (StatusCode::SERVICE_UNAVAILABLE, why)
             }
         };
-        let (api, address) = (self.api.clone(), self.own_address());
+        let (api, address) = (self.api.clone(), own_address(self.config));
         let metrics = move || async move {
             ([(header::CONTENT_TYPE, METRICS_TYPE)], metrics::merge(&scrape(&api, address).await))
         };

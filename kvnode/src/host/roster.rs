@@ -5,6 +5,7 @@ use shard_api::{CopyWish, HostState, HostedCopy, Hosts, Roster, Standing};
 /// For this copy of a server. Hosts that have fallen silent stay in it: their copies may not have.
 pub(super) fn roster(server: &str, own: &HostedCopy, hosts: &Hosts) -> Roster {
     let group = hosts.copies_of(server).filter(|(.., copy)| copy.group == own.group);
+    let group = group.filter(|(.., copy)| copy.ports.copy != 0);
     let addresses = group.map(|(name, host, copy)| (name.clone(), host.at(copy.ports.copy)));
     let leaders = hosts.leaders(|_, _| true).into_iter();
     let peers = leaders.map(|(server, (host, copy))| (server.clone(), host.at(copy.ports.peer)));

@@ -28,13 +28,15 @@ const NO_GROUP: u64 = 0;
 /// The copies on a volume, by server.
 pub(super) type Entries = BTreeMap<String, Entry>;
 
-/// One of them.
+/// One replica in the host file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Entry {
-    pub(super) incarnation: Incarnation,
-    pub(super) group: u64,
+pub struct Entry {
+    /// The incarnation of its shard.
+    pub incarnation: Incarnation,
+    /// The id of its replica group.
+    pub group: u64,
     /// If not, the group is still to be founded in its directory.
-    pub(super) is_founded: bool,
+    pub is_founded: bool,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -92,8 +94,15 @@ impl Volume {
         json.and_then(|json| replace(&path, ring::seal(&json).as_bytes())).map_err(at(&path))
     }
 
+    /// Stores the host file again if it has disappeared.
+    pub(super) fn restore(&self, copies: &Entries) -> Result<(), RunError> {
+        if self.file().exists() { Ok(()) } else { create_host_file(&self.0, copies) }
+    }
+
     /// Makes it the volume of a server with one copy.
     pub(super) fn dissolve(&self) -> Result<(), RunError> {
+        // This fails, as it should, if data was set aside there.
+        let _ = fs::remove_dir(self.0.data_dir.join(GUESTS));
         let synced = |()| fs::File::open(&self.0.data_dir)?.sync_all();
         fs::remove_file(self.file()).and_then(synced).map_err(at(&self.file()))
     }
@@ -103,18 +112,13 @@ impl Volume {
         let dir = self.0.data_dir.join(STORE_DIR);
         let space = rustix::fs::statvfs(&dir).map_err(|it| at(&dir)(it.into()))?;
         let free = space.f_bavail.saturating_mul(space.f_frsize) >> 20;
+        let remedy = if self.0.replica_logs.is_some() { "add space" } else { "raise storage.size" };
         match (2 * n_bytes(&dir)) >> 20 {
             needed if needed <= free => Ok(()),
             needed => Err(RunError::Refused(anyhow::anyhow!(
-                "two more copies need about {needed} MiB, and {free} are free; raise storage.size"
+                "two more copies need about {needed} MiB, and {free} are free; {remedy}"
             ))),
         }
-    }
-
-    /// The data directory of the copy of a server.
-    pub(super) fn dir(&self, server: &str) -> PathBuf {
-        let root = &self.0.data_dir;
-        if server == self.0.name { root.clone() } else { root.join(GUESTS).join(server) }
     }
 
     /// Makes the store of a new server.
@@ -132,7 +136,7 @@ impl Volume {
             tracing::warn!(server, path = %aside.display(), "data of no group is set aside");
         } else if server != self.0.name {
             // An empty directory does no harm.
-            let _ = fs::remove_dir(self.dir(server));
+            let _ = fs::remove_dir(replica_dir(&self.0, server));
         }
         Ok(())
     }
@@ -148,12 +152,31 @@ impl Volume {
     }
 
     fn config(&self, server: &str) -> Config {
-        Config { name: server.to_owned(), data_dir: self.dir(server), ..self.0.clone() }
+        Config { name: server.to_owned(), data_dir: replica_dir(&self.0, server), ..self.0.clone() }
     }
 
     fn file(&self) -> PathBuf {
         self.0.data_dir.join(FILE)
     }
+}
+
+/// Makes the data directory of `config` the volume of a host with these replicas, by shard. The
+/// host must not be running.
+///
+/// # Errors
+/// The directory cannot be written.
+pub fn create_host_file(
+    config: &Config,
+    replicas: &BTreeMap<String, Entry>,
+) -> Result<(), RunError> {
+    fs::create_dir_all(&config.data_dir).map_err(at(&config.data_dir))?;
+    Volume::new(config).store(replicas)
+}
+
+/// The data directory of a shard's replica on this host.
+pub(super) fn replica_dir(host: &Config, shard: &str) -> PathBuf {
+    let root = &host.data_dir;
+    if shard == host.name { root.clone() } else { root.join(GUESTS).join(shard) }
 }
 
 fn at(path: &Path) -> impl Fn(io::Error) -> RunError {

@@ -148,7 +148,7 @@ pub(crate) fn signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
     Ok(kill_process(pid, signal)?)
 }
 
-/// The children of a process whose first argument is that word.
+/// The children of a process whose first argument is that word, and their children likewise.
 pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
@@ -157,7 +157,8 @@ pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
         let argument = line.split(|byte| *byte == 0).nth(1);
         argument == Some(word.as_bytes()) && stat_of(*pid).is_ok_and(|stat| stat.parent == parent)
     };
-    pids.filter(is_child).collect()
+    let children: Vec<u32> = pids.filter(is_child).collect();
+    children.iter().flat_map(|child| children_of(*child, word)).chain(children.clone()).collect()
 }
 
 /// Seconds of processor time that these processes have used; an error if one of them has ended.

@@ -13,7 +13,7 @@ use shard_api::Membership;
 use tempfile::TempDir;
 
 use crate::network::Party;
-use crate::process::{Process, Signal, children_of, freeze, send, wait_gone};
+use crate::process::{Process, Signal, children_of, descendants_of, freeze, send, wait_gone};
 use crate::resp::Client;
 use crate::status::{Handoff, Status};
 use crate::{http, wait};
@@ -213,12 +213,12 @@ impl LocalCluster {
         Ok(names)
     }
 
-    /// The processes that the supervisor has started: router and servers, where they are apart.
+    /// The router, the hosts and the replicas, as far as they are separate processes.
     ///
     /// # Errors
     /// The cluster does not run.
     pub fn processes(&self) -> anyhow::Result<Vec<Process>> {
-        Ok(children_of(self.process_of(&Party::Coordinator)?))
+        Ok(descendants_of(self.process_of(&Party::Coordinator)?))
     }
 
     /// The process of a part of the cluster, by its id.
@@ -228,6 +228,7 @@ impl LocalCluster {
     pub fn process_of(&self, party: &Party) -> anyhow::Result<u32> {
         let (role, name) = match party {
             Party::Server(name) => ("node", name.as_str()),
+            Party::Host(name) => ("host", name.as_str()),
             Party::Router => ("router", ""),
             Party::Coordinator => {
                 return Ok(self.supervisor.as_ref().context("it does not run")?.id());
@@ -264,7 +265,12 @@ impl LocalCluster {
         // It goes last, as the others end in order once it is gone. Meanwhile it starts nothing.
         // What takes no signal has ended already.
         let _ = freeze(supervisor.id());
-        let children = children_of(supervisor.id());
+        // The same holds for hosts and their replicas.
+        for host in children_of(supervisor.id()) {
+            let _ = freeze(host.id);
+        }
+        let mut children = descendants_of(supervisor.id());
+        children.sort_by_key(|child| child.option("--group").is_none());
         for child in &children {
             let _ = send(child.id, Signal::KILL);
         }

@@ -133,6 +133,8 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
 fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     #[derive(Default, Deserialize)]
     struct ClusterFile {
+        /// Absent if shards have one replica.
+        copies: Option<u16>,
         servers: Vec<Server>,
     }
     #[derive(Deserialize)]
@@ -140,22 +142,20 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
         name: String,
         /// By what they are for.
         ports: BTreeMap<String, u16>,
+        /// The ports of the replicas on this host, by shard.
         #[serde(default)]
-        group: Group,
-    }
-    #[derive(Default, Deserialize)]
-    struct Group {
-        /// The ports of each, by its host.
-        copies: BTreeMap<String, BTreeMap<String, u16>>,
+        replicas: BTreeMap<String, BTreeMap<String, u16>>,
     }
     let file: ClusterFile = serde_json::from_slice(json).unwrap_or_default();
-    let of = |Server { name, ports, group }: Server| {
-        let own = [(name.clone(), ports)];
-        let others = group.copies.into_iter().map(|(host, ports)| (copy_name(&name, &host), ports));
-        let all: Vec<_> = own.into_iter().chain(others).collect();
-        all.into_iter().flat_map(|(name, ports)| {
-            ports.into_values().map(move |port| (port, Party::Server(name.clone())))
-        })
+    let is_replicated = file.copies.is_some();
+    let of = |Server { name, ports, replicas }: Server| {
+        let own =
+            if is_replicated { Party::Host(name.clone()) } else { Party::Server(name.clone()) };
+        let replicas = replicas
+            .into_iter()
+            .map(move |(shard, it)| (Party::Server(copy_name(&shard, &name)), it));
+        let all = [(own, ports)].into_iter().chain(replicas);
+        all.flat_map(|(party, ports)| ports.into_values().map(move |port| (port, party.clone())))
     };
     // 0 stands for a port that is not chosen yet.
     file.servers.into_iter().flat_map(of).filter(|(port, _)| *port != 0).collect()

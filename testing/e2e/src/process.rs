@@ -1,6 +1,7 @@
 //! Shell. The processes of a cluster, found in /proc, so that no test has to believe what the
 //! cluster says about itself.
 
+use std::collections::BTreeMap;
 use std::env;
 use std::fs;
 use std::path::Path;
@@ -30,10 +31,14 @@ pub struct Process {
 }
 
 impl Process {
-    /// Whether it has this role and, unless empty, this name.
+    /// Whether it has this role and, unless empty, this name. The role is its subcommand, or `host`
+    /// for a `node` that runs replicas instead of serving a shard itself.
     pub(crate) fn is(&self, role: &str, name: &str) -> bool {
-        self.arguments.get(1).is_some_and(|first| first == role)
-            && (name.is_empty() || self.server().as_deref() == Some(name))
+        let has_host_file = |dir| Path::new(dir).join("host.json").exists();
+        let is_host =
+            self.option("--group").is_none() && self.option("--data").is_some_and(has_host_file);
+        let own = if is_host { Some("host") } else { self.arguments.get(1).map(String::as_str) };
+        own == Some(role) && (name.is_empty() || self.server().as_deref() == Some(name))
     }
 
     /// The server that it is, or the copy of one.
@@ -42,17 +47,15 @@ impl Process {
         Some(copy_name(server, self.option("--host").unwrap_or(server)))
     }
 
-    /// The value of an option, as `--name value` or `--name=value`.
+    /// The last value of an option, as `--name value` or `--name=value`. A replica has the options
+    /// of its host first.
     pub(crate) fn option(&self, name: &str) -> Option<&str> {
-        let mut arguments = self.arguments.iter();
-        while let Some(argument) = arguments.next() {
-            match argument.strip_prefix(name) {
-                Some("") => return arguments.next().map(String::as_str),
-                Some(value) if value.starts_with('=') => return value.get(1..),
-                _ => {}
+        self.arguments.iter().enumerate().rev().find_map(|(index, argument)| {
+            match argument.strip_prefix(name)? {
+                "" => self.arguments.get(index + 1).map(String::as_str),
+                value => value.strip_prefix('='),
             }
-        }
-        None
+        })
     }
 
     /// Whether it still runs: a process that has ended and whose parent has not looked is gone.
@@ -98,16 +101,31 @@ pub async fn wait_gone(processes: &[Process]) -> anyhow::Result<()> {
 /// The processes that a process started. Looks through /proc.
 #[must_use]
 pub fn children_of(parent: u32) -> Vec<Process> {
+    let children = parents().into_iter().filter(|(_, its_parent)| *its_parent == parent);
+    children.map(|(id, _)| process(id)).collect()
+}
+
+/// The children and grandchildren of a process: the router, the hosts and their replicas.
+#[must_use]
+pub fn descendants_of(ancestor: u32) -> Vec<Process> {
+    let parents = parents();
+    let is_ours = |parent: &u32| *parent == ancestor || parents.get(parent) == Some(&ancestor);
+    parents.iter().filter(|(_, parent)| is_ours(parent)).map(|(id, _)| process(*id)).collect()
+}
+
+/// The parent of every process.
+fn parents() -> BTreeMap<u32, u32> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
-    let children = entries.filter_map(|entry| {
-        let id = entry.file_name().to_str()?.parse().ok()?;
-        stat(&entry.path()).filter(|(_, its_parent)| *its_parent == parent)?;
-        let line = fs::read(entry.path().join("cmdline")).unwrap_or_default();
-        let arguments = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
-        let arguments = arguments.map(|word| String::from_utf8_lossy(word).into_owned()).collect();
-        Some(Process { id, arguments })
-    });
-    children.collect()
+    entries
+        .filter_map(|it| Some((it.file_name().to_str()?.parse().ok()?, stat(&it.path())?.1)))
+        .collect()
+}
+
+fn process(id: u32) -> Process {
+    let line = fs::read(format!("/proc/{id}/cmdline")).unwrap_or_default();
+    let arguments = line.split(|byte| *byte == 0).filter(|word| !word.is_empty());
+    let arguments = arguments.map(|word| String::from_utf8_lossy(word).into_owned()).collect();
+    Process { id, arguments }
 }
 
 /// What a process or a thread does, as a letter of proc(5), and the process that started it.

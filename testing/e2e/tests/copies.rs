@@ -3,6 +3,7 @@
 
 use std::fs;
 use std::io;
+use std::net::TcpListener;
 use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
@@ -48,12 +49,7 @@ fn no_client_notices_new_copies_stopped_leaders_or_the_way_back() -> anyhow::Res
 #[test]
 fn a_cluster_of_the_first_release_gets_three_copies_and_one_again() -> anyhow::Result<()> {
     scenario(async {
-        let mut cluster = LocalCluster::prepare(Options::nodes(3))?;
-        fs::create_dir(&cluster.data)?;
-        let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/first-release.tar.gz");
-        output_of(Command::new("tar").args(["-xzf", fixture, "-C"]).arg(&cluster.data))?;
-        cluster.launch()?;
-        cluster.wait_ready().await?;
+        let mut cluster = start_from("first-release.tar.gz").await?;
         for copies in ["1", "3", "1"] {
             let said = ringkv(&cluster, &["copies", copies], 0)?;
             if copies == "3" {
@@ -62,13 +58,84 @@ fn a_cluster_of_the_first_release_gets_three_copies_and_one_again() -> anyhow::R
                 lose_disk(&cluster, "kv-0", &["kv-0"])?;
                 wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
             }
-            let mut client = cluster.client().await?;
-            for number in 1..300 {
-                client.require(&format!("GET key-{number}"), &number.to_string()).await?;
-            }
-            client.require("EXPIRETIME key-1", "4102444800").await?;
-            ensure!(inventory::scan(&cluster.resp).await?.len() == 299);
+            require_keys_of_fixture(&cluster).await?;
         }
+        cluster.stop().await
+    })
+}
+
+/// The fixture is what `ringkv local --copies 3` of commit 6987668 left after the same commands,
+/// without its logs and `RESERVE` files.
+#[test]
+fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = start_from("replicated-format-1.tar.gz").await?;
+        let file = cluster.data.join("cluster.json");
+        ensure!(fs::read_to_string(&file)?.contains(r#""format": 3"#));
+        require_keys_of_fixture(&cluster).await?;
+        for log in fs::read_dir(cluster.data.join("logs"))? {
+            let log = fs::read_to_string(log?.path())?;
+            ensure!(!log.contains("with the files of the leader"), "a replica was lost: {log}");
+        }
+        ringkv(&cluster, &["copies", "1"], 0)?;
+        require_keys_of_fixture(&cluster).await?;
+        wait::until("earlier releases can open it again", SETTLED_WITHIN, async || {
+            ensure!(fs::read_to_string(&file)?.contains(r#""format": 1"#));
+            Ok(())
+        })
+        .await?;
+        cluster.stop().await
+    })
+}
+
+#[test]
+fn hosts_recover_from_a_kill_a_wiped_volume_and_a_taken_port() -> anyhow::Result<()> {
+    scenario(async {
+        let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
+        let (volume, shards) = (cluster.data.join("kv-1"), ["kv-0", "kv-1", "kv-2"]);
+        let replicas = shards.map(|shard| process(&cluster, shard, "kv-1"));
+        let replicas = replicas.into_iter().collect::<anyhow::Result<Vec<_>>>()?;
+        replicas.iter().try_for_each(|id| freeze(*id))?;
+        fs::remove_dir_all(&volume)?;
+        replicas.iter().try_for_each(|id| send(*id, Signal::KILL))?;
+        wait_for_other_leader(&cluster, "kv-1", "kv-1").await?;
+        cluster.wait_settled(3).await?;
+        ensure!(volume.join("host.json").exists());
+
+        send(cluster.process_of(&Party::Host("kv-0".into()))?, Signal::KILL)?;
+        wait_for_output(&cluster, "kv-0 was killed by signal 9").await?;
+        let status = cluster.wait_settled(3).await?;
+        cluster.stop().await?;
+
+        fs::remove_dir_all(cluster.data.join("kv-2"))?;
+        let _taken = TcpListener::bind(status.servers[0].address.as_deref().unwrap_or_default())?;
+        cluster.launch()?;
+        cluster.wait_ready().await?;
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn a_host_is_deleted_once_its_replicas_have_moved_and_its_name_is_reused() -> anyhow::Result<()> {
+    scenario(async {
+        let (mut cluster, mut history) = start_filled(with_copies(4), PLAN).await?;
+        ringkv(&cluster, &["scale", "3"], 0)?;
+        ensure!(!cluster.data.join("kv-3").exists());
+        ringkv(&cluster, &["scale", "4"], 0)?;
+        ensure!(cluster.wait_settled(4).await?.names().contains(&"kv-3".to_owned()));
+        finish(&mut cluster, &mut history).await
+    })
+}
+
+#[test]
+fn a_shard_that_has_lost_all_replicas_starts_empty_when_that_is_accepted() -> anyhow::Result<()> {
+    scenario(async {
+        let mut cluster = LocalCluster::start(with_copies(3)).await?;
+        lose_disk(&cluster, "kv-0", &["kv-0", "kv-1", "kv-2"])?;
+        cluster.wait_status("the loss is named", SETTLED_WITHIN, |it| it.lost.len() == 1).await?;
+        ringkv(&cluster, &["accept-loss", "kv-0", "--yes"], 0)?;
+        let is_whole = |status: &Status| status.lost.is_empty() && status.is_settled(3);
+        cluster.wait_status("the shard serves again", SETTLED_WITHIN, is_whole).await?;
         cluster.stop().await
     })
 }
@@ -85,7 +152,12 @@ fn a_host_that_stays_away_is_replaced() -> anyhow::Result<()> {
         for server in servers {
             wait_for(&cluster, server, |it| it.settled && !it.hosts.contains_key("kv-1")).await?;
         }
-        ensure!(!cluster.data.join("kv-1").exists());
+        wait::until("the replicas on kv-1 are deleted", SETTLED_WITHIN, async || {
+            let stores = ["store", "copies/kv-0", "copies/kv-3"];
+            let left = stores.into_iter().find(|it| cluster.data.join("kv-1").join(it).exists());
+            left.map_or(Ok(()), Err)
+        })
+        .await?;
         let leader = &cluster.membership().await?.servers["kv-1"].http;
         let metrics = http::request(leader, "GET", "/metrics", "", &[]).await?.text();
         ensure!(metrics.contains("ringkv_copy_leads 1\n"), "{metrics}");
@@ -228,7 +300,7 @@ fn a_start_without_the_disks_gives_nothing_up() -> anyhow::Result<()> {
         let hosts = ["kv-0", "kv-1", "kv-2"].map(|host| cluster.data.join(host));
         hosts.iter().try_for_each(|host| fs::rename(host, host.with_extension("away")))?;
         cluster.launch()?;
-        wait_for_reason(&cluster, "kv-0 has no copy left:").await?;
+        cluster.wait_status("all data is missing", SETTLED_WITHIN, |it| it.lost.len() == 3).await?;
         ensure!(ringkv(&cluster, &["accept-loss", "kv-0"], 64)?.contains("mounted"));
         cluster.stop().await?;
         for host in hosts {
@@ -291,6 +363,27 @@ fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
 
 fn with_copies(nodes: u16) -> Options {
     Options { more: vec!["--copies=3".to_owned()], ..Options::nodes(nodes) }
+}
+
+/// Three shards on the data directory that an earlier release left.
+async fn start_from(fixture: &str) -> anyhow::Result<LocalCluster> {
+    let mut cluster = LocalCluster::prepare(Options::nodes(3))?;
+    fs::create_dir(&cluster.data)?;
+    let fixture = format!("{}/tests/fixtures/{fixture}", env!("CARGO_MANIFEST_DIR"));
+    output_of(Command::new("tar").args(["-xzf", &fixture, "-C"]).arg(&cluster.data))?;
+    cluster.launch()?;
+    cluster.wait_ready().await?;
+    Ok(cluster)
+}
+
+async fn require_keys_of_fixture(cluster: &LocalCluster) -> anyhow::Result<()> {
+    let mut client = cluster.client().await?;
+    for number in 1..300 {
+        client.require(&format!("GET key-{number}"), &number.to_string()).await?;
+    }
+    client.require("EXPIRETIME key-1", "4102444800").await?;
+    ensure!(inventory::scan(&cluster.resp).await?.len() == 299);
+    Ok(())
 }
 
 /// Three hosts, of which the first ones have these disks.

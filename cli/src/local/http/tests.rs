@@ -9,10 +9,11 @@ use net::{TcpListener, TcpStream};
 use rebalance::{Coordinator, CoordinatorConfig, FileRingStore};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use super::{Api, routes};
+use super::routes;
 use crate::bars::Console;
 use crate::cluster_client::{ClusterClient, block_on};
 use crate::local::cluster_file::ClusterFile;
+use crate::local::controller::Controller;
 use crate::local::data_dir::DataDir;
 use crate::local::fleet::{Fleet, Meeting};
 use crate::local::keeper::Place;
@@ -35,14 +36,13 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
         let reached_at = Ipv4Addr::LOCALHOST.into();
         let meeting =
             Meeting { reached_at, coordinator_url: String::new(), secrets: Secrets::default() };
-        let fleet =
-            Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart, PATIENCE));
-        let coordinator = Coordinator::start(config, store, fleet.watch_addresses())
-            .await
-            .expect("a coordinator");
+        let fleet = Arc::new(Fleet::new(data, cluster, Console::new(), meeting, Place::Apart));
+        let (addresses, directory) = tokio::sync::watch::channel([].into());
+        let coordinator =
+            Coordinator::start(config, store, directory).await.expect("a coordinator");
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.expect("a free port");
         let address = listener.local_addr().expect("bound");
-        let api = Api { coordinator, fleet: Arc::clone(&fleet) };
+        let api = Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, PATIENCE));
         tokio::spawn(async move { axum::serve(listener, routes(api, None)).await });
         let client = ClusterClient::new(&format!("http://{address}"))?;
         for (method, path, body, status, says) in requests {
@@ -85,6 +85,8 @@ fn refused_requests_say_why_and_change_nothing() {
         ("POST", "/scale", r#"{"servers": 0}"#, 400, "1 to"),
         ("GET", "/plan?replicas=many", "", 400, "replicas"),
         ("POST", "/accept-data-loss", "{}", 400, "incarnation"),
+        ("POST", "/hosts", r#"{"kv-0": "nowhere"}"#, 400, "address"),
+        ("POST", "/replica-ports", r#"{"host": "kv-7", "shard": "kv-0"}"#, 409, "no such host"),
         ("GET", "/membership", "", 503, "starting"),
         ("GET", "/no/such/path", "", 404, "/status"),
         ("DELETE", "/status", "", 405, "GET"),

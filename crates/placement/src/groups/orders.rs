@@ -1,5 +1,5 @@
-//! Pure. What the hosts have to do so that each server has its copies. Where they shall be, and when
-//! one may go, is up to [`crate::CopyGroup`].
+//! Pure. Plans the host commands that give each shard its replicas. [`crate::CopyGroup`] decides
+//! where replicas should be, and when one may be deleted.
 
 use handoff::Server;
 use rebalance::{ClusterState, ServerRole};

@@ -2,6 +2,7 @@
 //! server pod is a host.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 
 use handoff::{ClusterId, Incarnation};
 use serde::{Deserialize, Serialize};
@@ -29,7 +30,7 @@ pub struct HostedCopy {
     /// A later group of a server has a higher id. `None`: it is its server's only copy, and the
     /// only one on this host.
     pub group: Option<u64>,
-    /// Where it listens.
+    /// Where it listens. All are 0 until `ringkv local` has allocated them.
     pub ports: CopyPorts,
     /// What it was last asked for, since the start of its host.
     pub wish: CopyWish,
@@ -49,6 +50,18 @@ pub struct CopyPorts {
     /// For the other copies; 0 without any.
     pub copy: u16,
 }
+
+/// `POST /replica-ports` of `ringkv local`: a host requests the ports for one of its replicas.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PortRequest {
+    /// The host that runs the replica.
+    pub host: String,
+    /// The shard that the replica belongs to.
+    pub shard: String,
+}
+
+/// The address of each host's HTTP port, by host name.
+pub type HostAddresses = BTreeMap<String, SocketAddr>;
 
 /// The part of a [`crate::Roster`] that a host cannot find out by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -87,6 +100,14 @@ pub enum HostTask {
     Discard,
     /// Run the host's own server without a group.
     Dissolve,
+}
+
+impl CopyPorts {
+    /// All four ports, in the order of the fields.
+    #[must_use]
+    pub const fn all(self) -> [u16; 4] {
+        [self.resp, self.http, self.peer, self.copy]
+    }
 }
 
 impl HostedCopy {

@@ -35,7 +35,7 @@ impl Lookup {
         }
         if !self.owners.contains_key(&number) {
             // There may be new ones.
-            self.children = process::children_of(supervisor);
+            self.children = process::descendants_of(supervisor);
             self.scan();
         }
         self.owners.get(&number).cloned()
@@ -83,6 +83,9 @@ const fn socket(_local: SocketAddrV4, _remote: SocketAddrV4) -> Option<SocketNum
 fn party(process: &Process) -> Option<Party> {
     if process.is("router", "") {
         return Some(Party::Router);
+    }
+    if process.is("host", "") {
+        return process.server().map(Party::Host);
     }
     let name = process.server().filter(|_| process.is("node", ""))?;
     Some(Party::Server(name))

@@ -8,6 +8,8 @@ use std::time::Duration;
 pub enum Party {
     /// The server of that name.
     Server(String),
+    /// The process of a host, while it runs replicas.
+    Host(String),
     /// The router.
     Router,
     /// The coordinator, which is the supervisor.
@@ -18,6 +20,7 @@ impl fmt::Display for Party {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Server(name) => f.write_str(name),
+            Self::Host(name) => write!(f, "host {name}"),
             Self::Router => f.write_str("router"),
             Self::Coordinator => f.write_str("coordinator"),
         }

@@ -66,11 +66,7 @@ impl Injector {
                 let missed = if id.is_some() { "" } else { ", which does not run" };
                 let active =
                     id.filter(|_| signal == Signal::STOP).map_or(Active::Over, Active::Paused);
-                (
-                    active,
-                    format!("{signal:?} of {party}{missed}"),
-                    Vec::from_iter(victim_of(&party)),
-                )
+                (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, servers))
             }
             Fault::Link { from, to, is_mutual, effect } => {
                 let [from, to] = [from, to].map(|end| end.map(|victim| party(victim, servers)));
@@ -139,7 +135,25 @@ fn party(victim: Victim, servers: &[String]) -> Party {
             let name = servers.get(number as usize % servers.len().max(1));
             Party::Server(name.cloned().unwrap_or_default())
         }
+        Victim::Host(number) if servers.iter().all(|name| !name.contains('@')) => {
+            party(Victim::Server(number), servers)
+        }
+        Victim::Host(number) => {
+            let name = servers.get(number as usize % servers.len());
+            Party::Host(name.map_or("", |name| host_of(name)).to_owned())
+        }
     }
+}
+
+fn host_of(replica: &str) -> &str {
+    replica.rsplit('@').next().unwrap_or(replica)
+}
+
+/// As [`victim_of`], but the replicas of a host exit with it.
+fn victims_of(party: &Party, servers: &[String]) -> Vec<outage::Victim> {
+    let Party::Host(host) = party else { return Vec::from_iter(victim_of(party)) };
+    let replicas = servers.iter().filter(|name| host_of(name) == host);
+    replicas.filter_map(|name| victim_of(&Party::Server(name.clone()))).collect()
 }
 
 /// What clients may see while a process stands still, or after its end; without the coordinator
@@ -152,7 +166,7 @@ fn victim_of(party: &Party) -> Option<outage::Victim> {
             Some(outage::Victim::Server(server.to_owned()))
         }
         Party::Router => Some(outage::Victim::Router),
-        Party::Coordinator => None,
+        Party::Host(_) | Party::Coordinator => None,
     }
 }
 

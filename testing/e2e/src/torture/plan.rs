@@ -104,6 +104,8 @@ pub(super) enum Nemesis {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
     Server(u32),
+    /// The process of that server's host. Without replicas, that is the server itself.
+    Host(u32),
     Router,
     /// The supervisor, in which the coordinator runs.
     Coordinator,
@@ -262,7 +264,10 @@ impl Options {
             Nemesis::None => return None,
             Nemesis::Stop => Fault::Stop(Victim::Server(random.below(64))),
             Nemesis::Kill if random.once_in(6) => Fault::KillAll,
-            Nemesis::Kill => Fault::Kill(victim(random)),
+            Nemesis::Kill => Fault::Kill(match victim(random) {
+                Victim::Server(number) if number % 3 == 0 => Victim::Host(number / 3),
+                other => other,
+            }),
             Nemesis::Pause => Fault::Pause(victim(random)),
             Nemesis::Partition => link(random, [Effect::Hold, Effect::Reset]),
             Nemesis::Slow => {
