@@ -1,9 +1,9 @@
-//! Shell. `ringkv accept-loss`: a server that has lost two of three copies goes on with the last.
+//! Shell. `ringkv accept-loss`: lets a shard continue after it has lost its quorum or all its data.
 
 use std::time::Duration;
 
 use clap::Args;
-use rebalance::LastCopy;
+use rebalance::{LastCopy, Lost};
 use shard_api::Accepted;
 use shell::clock::{Clock as _, SystemClock};
 
@@ -14,13 +14,13 @@ use crate::failure::Failure;
 use crate::figures;
 use crate::options::ClusterOptions;
 
-/// Go on with the last copy of a server
+/// Continue after a shard has lost two of its three replicas, or all of its data
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AcceptLossArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Server that has lost its other copies for good
+    /// Shard whose replicas or volume are lost for good
     server: String,
     /// Do it; without this it only tells what that may cost
     #[arg(long)]
@@ -38,32 +38,47 @@ Over HTTP:
 pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
     block_on(async {
         let (client, name) = (ClusterClient::of(&args.cluster)?, &args.server);
-        let servers = client.status("/status?count=false").await?.status.servers;
-        let server = servers.into_iter().find(|server| server.name == *name);
-        let server = server.ok_or_else(|| {
-            Failure::usage(format!("there is no server {name}; see `ringkv status`"))
-        })?;
-        let last = server.copies.and_then(|copies| copies.last).ok_or_else(|| {
-            Failure::other(format!("{name} has no loss of copies to accept; see `ringkv status`"))
-        })?;
-        Console::print(&cost(name, &last, SystemClock::new().unix_ms()));
-        if !args.yes {
-            return Err(Failure::usage("nothing was changed; add --yes to accept this"));
+        let status = client.status("/status?count=false").await?.status;
+        let shard = status.servers.into_iter().find(|shard| shard.name == *name);
+        let lost = status.lost.into_iter().find(|lost| lost.server.name == *name);
+        if shard.is_none() && lost.is_none() {
+            return Err(Failure::usage(format!("there is no shard {name}; see `ringkv status`")));
         }
-        let request = GoOnWith { name: name.clone(), host: last.host };
-        let Accepted {} = client.post("/accept-lost-copies", &request).await?;
-        Console::print(&format!("{name} goes on; `ringkv status` shows its new copies\n"));
+        let confirm = |cost: String| {
+            Console::print(&cost);
+            let refusal = || Failure::usage("nothing was changed; add --yes to accept this");
+            args.yes.then_some(()).ok_or_else(refusal)
+        };
+        let last = shard.and_then(|shard| shard.copies?.last).filter(|last| last.has_data);
+        let Accepted {} = if let Some(last) = last {
+            confirm(cost(name, &last, SystemClock::new().unix_ms()))?;
+            let request = GoOnWith { name: name.clone(), host: last.host };
+            client.post("/accept-lost-copies", &request).await?
+        } else if let Some(lost) = lost {
+            confirm(cost_of_volume(&lost))?;
+            client.post("/accept-data-loss", &lost.server).await?
+        } else {
+            return Err(Failure::other(format!(
+                "{name} has no loss to accept; see `ringkv status`"
+            )));
+        };
+        Console::print(&format!(
+            "the loss is accepted; `ringkv status` shows how {name} recovers\n"
+        ));
         Ok(())
     })
 }
 
+fn cost_of_volume(lost: &Lost) -> String {
+    format!(
+        "All data of {} is missing, which is {} of the keys. Are its disks mounted?\n\
+         If you continue, these keys are lost, and its old volumes cannot be used again.\n",
+        lost.server.name,
+        figures::percent(lost.share)
+    )
+}
+
 fn cost(server: &str, last: &LastCopy, now_ms: u64) -> String {
-    if !last.has_data {
-        return format!(
-            "All copies of {server} are empty: are their disks mounted? To go on makes it a new\n\
-             server, and former copies useless. `ringkv status` then tells what is next.\n"
-        );
-    }
     let heard = match last.leaderless_since_ms {
         Some(since) => {
             let ago = figures::duration(Duration::from_millis(now_ms.saturating_sub(since)));
