@@ -51,7 +51,7 @@ use crate::options::{Durability, placement, virtual_nodes};
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LocalArgs {
     /// Shards of a new cluster [default: 3]
-    #[arg(long, value_name = "N")]
+    #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
     #[arg(value_parser = servers_here())]
     nodes: Option<u16>,
     /// Directory, in which a cluster goes on where it stopped
@@ -121,7 +121,7 @@ pub(crate) struct LocalArgs {
 const EXAMPLES: &str = "\
 Examples:
   ringkv local                                     three servers, data in ./ringkv-data
-  ringkv local --nodes 5 --data /var/lib/ringkv
+  ringkv local --shards 5 --data /var/lib/ringkv
   ringkv local --copies 3                          no server is lost with one process or disk
   ringkv local --resp-port 7379 --http-port 7500   beside a Redis, or another cluster
   ringkv local --durability everysec               faster writes; a power cut costs up to a second
@@ -181,7 +181,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     }
     check_hosts(cluster.wanted.len(), cluster.copies).map_err(|why| {
         let remedy = if new {
-            "give --nodes 3"
+            "give --shards 3"
         } else {
             "start without --copies, and run `ringkv scale 3` first"
         };

@@ -16,8 +16,9 @@ use crate::options::{ClusterOptions, server_count};
 pub(crate) struct PlanArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Servers to have
-    #[arg(long, value_name = "N", value_parser = server_count())]
+    /// Desired number of shards
+    #[arg(long = "shards", visible_alias = "replicas", value_name = "N")]
+    #[arg(value_parser = server_count())]
     replicas: u16,
     /// Print JSON: from, to, joining, leaving, moves, keys, bytes, refused
     #[arg(long)]
@@ -26,8 +27,8 @@ pub(crate) struct PlanArgs {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv plan --replicas 5
-  ringkv plan --replicas 2 --json | jq .keys";
+  ringkv plan --shards 5
+  ringkv plan --shards 2 --json | jq .keys";
 
 pub(crate) fn run(args: &PlanArgs) -> Result<(), Failure> {
     let path = format!("/plan?replicas={}", args.replicas);

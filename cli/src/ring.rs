@@ -16,8 +16,9 @@ use crate::options::{ClusterOptions, placement, server_count, virtual_nodes};
 pub(crate) struct RingArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Compute a ring of so many servers, without a cluster
-    #[arg(long, value_name = "N", value_parser = server_count())]
+    /// Compute a ring of this many shards, without a cluster
+    #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
+    #[arg(value_parser = server_count())]
     nodes: Option<u16>,
     /// Its keys: key-0, key-1, …
     #[arg(long, value_name = "N", default_value_t = 10_000, requires = "nodes")]
@@ -37,8 +38,8 @@ pub(crate) struct RingArgs {
 const EXAMPLES: &str = "\
 Examples:
   ringkv ring                                      the ring of the running cluster
-  ringkv ring --nodes 5 --keys 10000               a computed one
-  ringkv ring --nodes 5 --placement classic --json plain MD5 tokens, for a script";
+  ringkv ring --shards 5 --keys 10000                a computed one
+  ringkv ring --shards 5 --placement classic --json  plain MD5 tokens, for a script";
 
 pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     let distribution = match args.nodes {
@@ -55,7 +56,7 @@ pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The ring that a cluster of so many servers has if it is made at once.
+/// The ring that a cluster of this many shards has if it is made at once.
 fn computed(nodes: u16, placement: Placement, virtual_nodes: u16) -> Result<Ring, Failure> {
     let names: Vec<String> = (0..nodes).map(|index| format!("kv-{index}")).collect();
     let any_identity = "0".repeat(32);

@@ -58,7 +58,6 @@ pub(crate) struct RouterArgs {
 const EXAMPLES: &str = "\
 Examples:
   ringkv router --coordinator http://127.0.0.1:31000
-  ringkv router --resp 0.0.0.0:6379 --http 0.0.0.0:5000 --coordinator http://ringkv:8080
   ringkv router --resp 0.0.0.0:6379 --http 0.0.0.0:5000 --kubernetes default/demo \\
       --token-file /etc/ringkv/token --password-file /etc/ringkv/password \\
       --drain-delay-ms 5000";

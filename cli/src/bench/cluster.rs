@@ -76,7 +76,7 @@ impl Cluster {
             .arg("local")
             .arg("--data")
             .arg(directory.path().join("data"))
-            .args([format!("--nodes={servers}"), format!("--resp-port={resp}")])
+            .args([format!("--shards={servers}"), format!("--resp-port={resp}")])
             .arg(format!("--http-port={http}"))
             .args(durability.map(|durability| format!("--durability={}", durability.as_str())))
             // Ctrl-C at the terminal is for this process, which ends the cluster by itself.

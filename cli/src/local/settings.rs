@@ -58,7 +58,7 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
     let servers = stored.wanted.len();
     if let Some(nodes) = args.nodes.filter(|nodes| usize::from(*nodes) != servers) {
         notes.push(format!(
-            "this directory holds a cluster of {servers}, which wins over --nodes {nodes}; \
+            "this directory holds a cluster of {servers}, which wins over --shards {nodes}; \
              `ringkv scale {nodes}` changes it"
         ));
     }
@@ -134,7 +134,7 @@ mod tests {
 
     #[test]
     fn ports_and_durability_change_and_the_ring_does_not() {
-        let made = check("--nodes 5", None).cluster;
+        let made = check("--shards 5", None).cluster;
         let other = "--nodes 2 --http-port 5001 --durability everysec --placement classic";
         let settings = check(other, Some(made));
         assert_eq!(settings.cluster.wanted.len(), 5);

@@ -99,7 +99,11 @@ fn arguments(help: &str, command: &str) -> BTreeSet<String> {
     let lines = section.lines().filter_map(|line| line.strip_prefix("  "));
     let names = lines.filter_map(|line| line.trim_start().split("  ").next());
     let aliases = section.split("[alias").skip(1).filter_map(|rest| rest.split([':', ']']).nth(1));
-    names.chain(aliases).flat_map(|names| names.split([',', ' '])).map(str::to_owned).collect()
+    names
+        .chain(aliases)
+        .flat_map(|names| names.split([',', ' ', '\n']))
+        .map(str::to_owned)
+        .collect()
 }
 
 /// The dotted path of every key in a JSON value.

@@ -319,7 +319,7 @@ fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
         let mut cluster = LocalCluster::prepare(with_copies(2))?;
         cluster.launch()?;
         ensure!(cluster.wait_end().await?.code() == Some(64) && !cluster.data.exists());
-        ensure!(cluster.output().contains("give --nodes 3"), "{}", cluster.output());
+        ensure!(cluster.output().contains("give --shards 3"), "{}", cluster.output());
         Ok(())
     })
 }
