@@ -1,8 +1,8 @@
-//! Shell. A server that lives on several disks: one process for each copy. The one that leads acts
-//! as the server, and the others have all that it has acknowledged.
+//! Shell. Runs one replica of a replicated shard. Each replica is a separate process; the leader
+//! runs the whole shard, while followers only store and apply the Raft log.
 //!
-//! To follow after it has led, a copy begins its process again: nothing that it has not committed
-//! is left then (docs/adr/0017-processes-of-copies.md).
+//! A leader that steps down re-executes its binary to become a follower again, which discards all
+//! uncommitted state in memory (docs/adr/0017-one-process-per-replica.md).
 
 mod alone;
 mod fill;
@@ -41,26 +41,26 @@ pub use offline::{discard_copy, found_group};
 use storage::CopyDisk;
 pub(crate) use wire::fuzz as fuzz_frame;
 
-/// Runs one copy, which ends the process itself.
+/// Runs the replica. Returns only on error; otherwise the process exits or re-executes itself.
 pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, RunError> {
     let (ending, (events, inbox)) = (Ending::default(), mpsc::unbounded_channel());
     stop_on_signal(config, ending.clone(), events.clone())?;
     let lock = control::lock(config)?;
     let dir = config.data_dir.join(STORE_DIR);
     let disk = CopyDisk::join(&dir, &copies.seat, config.store, &ends_process(&dir))?;
-    let listener = app::listen(copies.address, "copies", "--copy")?;
+    let listener = app::listen(copies.address, "replication", "--copy")?;
     let http = app::listen(config.addresses.http, "HTTP", "--http")?;
     let api = CopyApi::new(roster_file::load(&dir));
     let links = Arc::new(Links::new(config, copies, &disk, events.clone()));
     let member =
         Member::start(disk, copies, Arc::clone(&links), inbox, api.clone(), ending.clone());
-    let mut member = member.map_err(|error| RunError::ended("copy", &error))?;
+    let mut member = member.map_err(|error| RunError::ended("replica", &error))?;
     let (engine, runtime, stop) = (member.engine(), app::runtime()?, ending.stop.clone());
     let listener = runtime.block_on(async { StreamListener::from_std(listener) });
     runtime.spawn(links.listen(listener.map_err(RunError::Start)?));
     runtime.spawn(roster_file::keep(dir, api.roster.subscribe()));
-    // The member is never dropped: the server would take that for a failure of its disk.
-    app::on_own_thread("copy", runtime, async move {
+    // The Raft loop is never dropped, because the shard would treat that as a disk failure.
+    app::on_own_thread("replica", runtime, async move {
         match member.run().await {
             Ok(()) if stop.is_cancelled() => std::process::exit(exit::OK.into()),
             Ok(()) => begin_again(),
@@ -78,7 +78,7 @@ pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, 
                 .map_err(|source| OpenError::Io { path: dir.to_owned(), source })
         })?;
     (opened.routes, opened.copy) = (api.routes(), Some(api));
-    // Handoffs are not waited for: the next leader goes on with them, as after a restart.
+    // Do not wait for handoffs: the next leader resumes them, as after a restart.
     let on_drained = Box::new(move || drop(events.send(Event::Drained)));
     let start = |data| DataServer { on_drained, ..data }.start();
     app::serve(runtime, config, listeners, opened, start, async {
@@ -90,7 +90,8 @@ pub(crate) fn run(config: &Config, copies: &CopiesConfig) -> Result<Infallible, 
     }
 }
 
-/// On a thread that never waits for the disk, so that the process ends whatever that does.
+/// Handles signals on a thread that never blocks on I/O, so the process exits even if the disk
+/// hangs.
 fn stop_on_signal(
     config: &Config,
     ending: Ending,
@@ -110,12 +111,11 @@ fn stop_on_signal(
     })
 }
 
-/// Takes the place of this process, and of all that it has in memory. Who watches over it sees no
-/// end.
+/// Re-executes the binary, discarding all state in memory. The supervisor sees no exit.
 fn begin_again() -> ! {
     let arguments = std::env::args_os().skip(1);
     let program = shell::program::command();
     let error = program.map_or_else(|error| error, |mut it| it.args(arguments).exec());
-    tracing::error!(%error, "the process ends, as it cannot begin again");
+    tracing::error!(%error, "cannot re-execute the replica; exiting");
     std::process::exit(exit::FAILURE.into())
 }

@@ -1,4 +1,4 @@
-//! Shell. Taking connections, come what may; and turning away those that are too many.
+//! Shell. Accept loops that survive errors, connection limits, and graceful closing.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -14,18 +14,17 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::spawn_local;
 use tokio::time::{sleep, timeout};
 
-/// Pause after a failure that is not of one connection, as when there are no files left.
+/// Backoff after an error that affects the whole listener, such as running out of file descriptors.
 const PAUSE: Duration = Duration::from_millis(50);
 /// The most connections that are still accepted when a listener closes.
 const MAX_BACKLOG: usize = 1_024;
-/// Clients that are being told at a time that there are too many: they take files, too.
+/// Limit on concurrent rejection replies, each of which holds a file descriptor.
 const MAX_REFUSED: usize = 32;
-/// How long the other side may take to read the last words and end its side.
+/// How long the peer may take to read the final bytes and close its side.
 const CLOSE_WAIT: Duration = Duration::from_millis(200);
-/// Room for what is read meanwhile, and thrown away.
 const REST_BYTES: usize = 4 << 10;
 
-/// Accepts connections from a listener, and outlasts its failures.
+/// Accepts connections from a listener, retrying after errors.
 #[derive(Debug)]
 pub struct Acceptor<L> {
     listener: L,
@@ -33,12 +32,12 @@ pub struct Acceptor<L> {
 }
 
 impl<L: Accept> Acceptor<L> {
-    /// Takes over the listener.
+    /// Wraps a listener.
     pub fn new(listener: L) -> Self {
         Self { listener, failures: Seldom::default() }
     }
 
-    /// The next connection and its peer's address. Cancelling this loses no connection.
+    /// Returns the next connection and the peer's address. Cancel safe.
     pub async fn accept(&mut self) -> (L::Stream, SocketAddr) {
         loop {
             match self.listener.next().await {
@@ -65,23 +64,23 @@ impl<L: Accept> Acceptor<L> {
 async fn pause_after(error: io::Error, failures: &mut Seldom) {
     if !is_of_one_connection(&error) {
         if let Some(times) = failures.tell() {
-            tracing::warn!(%error, times, "cannot take connections");
+            tracing::warn!(%error, times, "cannot accept connections");
         }
         sleep(PAUSE).await;
     }
 }
 
-/// Whether the other side went before it was accepted.
+/// Whether the peer disconnected before its connection was accepted.
 fn is_of_one_connection(error: &io::Error) -> bool {
     matches!(error.kind(), ErrorKind::ConnectionAborted | ErrorKind::ConnectionReset)
 }
 
-/// A listener of any kind.
+/// A listener over any transport.
 pub trait Accept {
-    /// Its kind of connection.
+    /// The type of an accepted connection.
     type Stream;
 
-    /// The next connection, and where it comes from.
+    /// Accepts the next connection, and returns it with the peer's address.
     fn next(&self) -> impl Future<Output = io::Result<(Self::Stream, SocketAddr)>> + Send;
 }
 
@@ -102,7 +101,7 @@ impl Accept for super::StreamListener {
     }
 }
 
-/// Takes connections, a bounded number at a time. One more is closed.
+/// A listener that limits concurrent connections, and closes those beyond the limit.
 pub struct BoundedListener<L> {
     kind: &'static str,
     max_connections: usize,
@@ -112,14 +111,14 @@ pub struct BoundedListener<L> {
 }
 
 impl<L: Accept> BoundedListener<L> {
-    /// `kind` names the connections in the log.
+    /// Wraps a listener. `kind` describes its connections in log messages.
     pub fn new(listener: L, kind: &'static str, max_connections: usize) -> Self {
         let slots = Arc::new(Semaphore::new(max_connections));
         let (acceptor, refusals) = (Acceptor::new(listener), Seldom::default());
         Self { kind, max_connections, slots, acceptor, refusals }
     }
 
-    /// The next connection, and its place, which is free again once that is dropped.
+    /// Returns the next connection and a permit. Dropping the permit frees the connection's slot.
     pub async fn accept(&mut self) -> (L::Stream, OwnedSemaphorePermit) {
         loop {
             let (stream, _) = self.acceptor.accept().await;
@@ -131,14 +130,15 @@ impl<L: Accept> BoundedListener<L> {
                 tracing::warn!(
                     max_connections,
                     times,
-                    "too many {kind} connections; some are closed"
+                    "too many {kind} connections; closing new ones"
                 );
             }
         }
     }
 }
 
-/// Turns away clients beyond a limit. Each is told so, unless very many come at the same time.
+/// Rejects clients beyond a connection limit. Each gets an error reply, unless too many rejections
+/// are already in progress.
 #[derive(Debug)]
 pub struct Refusals {
     slots: Arc<Semaphore>,
@@ -152,7 +152,8 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    /// One more than `limit`. Must be called where local tasks can be spawned.
+    /// Sends the reply and closes the connection. `limit` is only logged. Must be called in a
+    /// context that can spawn local tasks.
     pub fn refuse(
         &mut self,
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
@@ -160,7 +161,7 @@ impl Refusals {
         last_words: &'static [u8],
     ) {
         if let Some(times) = self.seldom.tell() {
-            tracing::warn!(limit, times, "clients are turned away: there are too many");
+            tracing::warn!(limit, times, "too many clients; rejecting new connections");
         }
         if let Ok(slot) = Arc::clone(&self.slots).try_acquire_owned() {
             spawn_local(async move {
@@ -171,8 +172,8 @@ impl Refusals {
     }
 }
 
-/// Ends a connection so that the other side gets what was written, and these last words. If bytes
-/// were left unread, the operating system would reset the connection and take all that back.
+/// Sends the final bytes and closes the connection gracefully. It discards any remaining input,
+/// because closing with unread input causes a reset, which can destroy output that is in flight.
 pub async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, last_words: &[u8]) {
     let end = async {
         stream.write_all(last_words).await?;
@@ -183,7 +184,7 @@ pub async fn close(mut stream: impl AsyncRead + AsyncWrite + Unpin, last_words: 
         }
         io::Result::Ok(())
     };
-    // Whoever does not end its side, or has failed, has had its answers all the same.
+    // Nothing more can be done for a peer that fails or does not close its side.
     let _ = timeout(CLOSE_WAIT, end).await;
 }
 
@@ -194,7 +195,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_lasting_failures_are_waited_out() {
+    async fn only_listener_errors_cause_a_backoff() {
         let (mut failures, began) = (Seldom::default(), Instant::now());
         let gone = pause_after(ErrorKind::ConnectionAborted.into(), &mut failures);
         assert!(pin!(gone).poll(&mut Context::from_waker(Waker::noop())).is_ready());

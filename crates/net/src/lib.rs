@@ -25,23 +25,22 @@ pub use simulated::{Listening, TcpListener, TcpStream, connect, listen};
 #[cfg(not(feature = "simulation"))]
 pub use system::{Listening, TcpListener, TcpStream, connect, listen};
 
-// In a simulation every process has a host of its own.
+// In a simulation, every process has its own host, so there are no local transports.
 #[cfg(not(feature = "simulation"))]
 pub use near::{Stream, StreamListener, connect_near};
 #[cfg(feature = "simulation")]
 pub use {TcpListener as StreamListener, TcpStream as Stream, connect as connect_near};
 
-/// An address as people write it: one of IPv4 is so even where it came to a listener of both
-/// families.
+/// Converts an IPv4-mapped IPv6 address, as a dual-stack listener reports it, to plain IPv4.
 pub fn canonical(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(address.ip().to_canonical(), address.port())
 }
 
-/// Who may listen at an address.
+/// Whether several listeners may bind the same address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sharing {
-    /// One listener.
+    /// Only one listener may bind it.
     Alone,
-    /// Any number of the same user's; the system spreads connections over them.
+    /// Any listeners of the same user may bind it (`SO_REUSEPORT`). The kernel balances the load.
     Shared,
 }

@@ -1,8 +1,8 @@
 //! Shell. A connection that carries frames, each preceded by its length as a big-endian `u32`.
 //! Handoffs and replication use it.
 //!
-//! A separate task writes the frames, so a peer that does not read can still be heard. The send
-//! queue has no limit of its own: each protocol limits the data that it has in flight.
+//! A separate task writes the frames, so receiving continues even if the peer does not read. The
+//! send queue has no limit of its own: each protocol limits the data that it has in flight.
 
 use std::io;
 
@@ -17,22 +17,22 @@ pub const LENGTH_BYTES: usize = 4;
 /// The longest frame after [`Link::expect_records`]. A chunk of a handoff holds at least one
 /// record, however long, and a message between replicas holds one whole commit.
 pub const MAX_FRAME_BYTES: usize = 640 << 20;
-/// The longest frame before that, which limits the memory that an unknown peer can take.
+/// The longest frame before the handshake, which limits an unauthenticated peer's memory use.
 pub const MAX_SHORT_FRAME_BYTES: usize = 2 << 20;
-/// The most that is read at once: who announces a long frame gets memory as it comes.
+/// The largest single read, so that memory for a long frame is allocated only as its data arrives.
 const READ_BYTES: usize = 1 << 20;
 
-/// Why a connection is of no more use.
+/// Why a link failed.
 #[derive(Debug, thiserror::Error)]
 pub enum LinkError {
     /// The peer closed the connection.
-    #[error("the connection ended")]
+    #[error("the connection was closed")]
     Ended,
     /// Reading failed.
     #[error("the connection failed: {0}")]
     Io(#[from] io::Error),
     /// A frame is too long, or its content is invalid.
-    #[error("the peer does not follow the protocol: {0}")]
+    #[error("protocol violation by the peer: {0}")]
     Protocol(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
@@ -68,7 +68,7 @@ pub fn set_frame_len(frame: &mut [u8]) {
     }
 }
 
-/// Both directions of a connection.
+/// A bidirectional, framed connection.
 pub struct Link {
     from: Box<dyn AsyncRead + Send + Sync + Unpin>,
     buffer: BytesMut,
@@ -82,7 +82,7 @@ impl Link {
         Self::of_halves(stream.into_split())
     }
 
-    /// Over the shortest way that there is.
+    /// A link over any [`Stream`]. It must be created inside a runtime.
     pub fn near(stream: Stream) -> Self {
         Self::of_halves(tokio::io::split(stream))
     }
@@ -98,22 +98,23 @@ impl Link {
         Self { from, buffer: BytesMut::new(), max_frame_bytes: MAX_SHORT_FRAME_BYTES, to }
     }
 
-    /// The peer has greeted and may send records, which are long.
+    /// Raises the frame size limit to [`MAX_FRAME_BYTES`]. Call it once the handshake has
+    /// succeeded.
     pub const fn expect_records(&mut self) {
         self.max_frame_bytes = MAX_FRAME_BYTES;
     }
 
-    /// Sends a frame; that it was not sent shows when the link is read.
+    /// Queues a frame, which must include its length prefix. Failures surface on the next read.
     pub fn send(&self, frame: Bytes) {
         let _ = self.to.send(frame);
     }
 
-    /// For whoever else sends frames.
+    /// Returns a handle with which other tasks can queue frames.
     pub fn sender(&self) -> mpsc::UnboundedSender<Bytes> {
         self.to.clone()
     }
 
-    /// The next frame without its length. May be dropped at any time and called again.
+    /// Returns the next frame without its length prefix. Cancel safe.
     pub async fn next(&mut self) -> Result<Bytes, LinkError> {
         loop {
             if let Some(frame) = self.buffered()? {
@@ -123,8 +124,8 @@ impl Link {
         }
     }
 
-    /// Reads no further than to the length of the next frame, which so begins in a buffer of its
-    /// own: records are not copied from one buffer to another.
+    /// Reads no further than the next frame's length prefix. Each frame thus starts in its own
+    /// buffer, and records are never copied between buffers.
     async fn read(&mut self) -> Result<(), LinkError> {
         let frame = frame_len(&self.buffer, self.max_frame_bytes)?;
         let end = LENGTH_BYTES + frame.map_or(0, |length| length + LENGTH_BYTES);
@@ -136,7 +137,6 @@ impl Link {
         }
     }
 
-    /// The next frame, if it has come already.
     fn buffered(&mut self) -> Result<Option<Bytes>, LinkError> {
         let Some(length) = frame_len(&self.buffer, self.max_frame_bytes)? else { return Ok(None) };
         if self.buffer.len() < LENGTH_BYTES + length {
@@ -147,11 +147,11 @@ impl Link {
     }
 }
 
-/// Ends when the link is dropped and everything is written, or the peer is gone.
+/// Writes frames until all senders are dropped and the queue is empty, or until a write fails.
 async fn write(mut into: impl AsyncWrite + Unpin, mut frames: mpsc::UnboundedReceiver<Bytes>) {
     while let Some(frame) = frames.recv().await {
         if let Err(error) = into.write_all(&frame).await {
-            tracing::debug!(%error, "a peer connection ended");
+            tracing::debug!(%error, "cannot write to a peer");
             return;
         }
     }
@@ -162,7 +162,7 @@ mod tests {
     use super::*;
     use crate::TcpListener;
 
-    /// What comes of a first frame that announces so many bytes and is that long.
+    /// Sends a first frame that announces this length, and returns the length received.
     async fn receive(announced: usize, from_a_source: bool) -> Result<usize, LinkError> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let peer = TcpStream::connect(listener.local_addr()?).await?;
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn the_length_of_a_frame_is_bounded() {
+    fn frame_length_is_limited() {
         let head = |length: usize| u32::try_from(length).unwrap().to_be_bytes();
         for limit in [MAX_SHORT_FRAME_BYTES, MAX_FRAME_BYTES] {
             assert_eq!(frame_len(&head(limit), limit), Ok(Some(limit)));
@@ -189,14 +189,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_stranger_gets_little_memory() {
+    async fn long_frames_are_rejected_before_the_handshake() {
         let limit = MAX_SHORT_FRAME_BYTES;
-        assert_eq!(receive(limit, false).await.expect("taken"), limit);
+        assert_eq!(receive(limit, false).await.expect("accepted"), limit);
         let refused = receive(limit + 1, false).await;
         assert!(
             matches!(refused, Err(LinkError::Protocol(ref error)) if error.is::<TooLong>()),
             "{refused:?}"
         );
-        assert_eq!(receive(limit + 1, true).await.expect("taken"), limit + 1);
+        assert_eq!(receive(limit + 1, true).await.expect("accepted"), limit + 1);
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. Streams between parts of a cluster: those within one process pass bytes on in memory,
-//! those on one machine through Unix sockets.
+//! Shell. Streams that use the cheapest available transport: an in-memory pipe within a process, a
+//! Unix socket within a machine, and TCP otherwise.
 
 use std::collections::BTreeMap;
 use std::io::{self, IoSlice};
@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 
 use super::{Listening, canonical, connect, unix};
 
-/// The most that is written in one direction and not read yet.
+/// Capacity of an in-memory pipe in each direction.
 const PIPE_BYTES: usize = 256 << 10;
-/// How many connections in memory may wait to be accepted.
+/// How many in-memory connections may wait to be accepted.
 const BACKLOG: usize = 1_024;
 
-/// Who listens on a loopback address in this process. The channel of one that has ended is closed.
+/// This process's listeners on loopback addresses. A dropped listener leaves a closed channel.
 static LISTENERS: Mutex<BTreeMap<SocketAddr, mpsc::Sender<DuplexStream>>> =
     Mutex::new(BTreeMap::new());
 
-/// A listener for clients on any machine, with shorter ways for those that are near.
+/// A TCP listener that also accepts in-memory and Unix socket connections on a loopback address.
 #[derive(Debug)]
 pub struct StreamListener {
     near: Mutex<mpsc::Receiver<DuplexStream>>,
@@ -33,10 +33,10 @@ pub struct StreamListener {
 }
 
 impl StreamListener {
-    /// Listens there, in this process too.
+    /// Wraps a bound listener, and adds the local transports if its address is a loopback address.
     ///
     /// # Errors
-    /// The runtime does not take the listener.
+    /// The listener cannot be registered with the runtime.
     pub fn from_std(listening: Listening) -> io::Result<Self> {
         let address = listening.local_addr()?;
         let tcp = TcpListener::from_std(listening)?;
@@ -47,10 +47,10 @@ impl StreamListener {
         Ok(Self { near: Mutex::new(near), unix: unix::listen(address), tcp, address })
     }
 
-    /// The next connection, and where it comes from; port 0 says by a shorter way.
+    /// Returns the next connection and the peer's address. The port is 0 for a local transport.
     ///
     /// # Errors
-    /// The system could not give it to this process.
+    /// The operating system fails to accept the connection.
     pub async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         std::future::poll_fn(|cx| self.poll_accept(cx)).await
     }
@@ -69,10 +69,10 @@ impl StreamListener {
     }
 }
 
-/// Connects to `host:port`, by the shortest way.
+/// Connects to `host:port` over the cheapest available transport.
 ///
 /// # Errors
-/// Nobody listens there.
+/// No local transport is available, and the TCP connection fails.
 pub async fn connect_near(address: &str) -> io::Result<Stream> {
     if let Ok(address) = address.parse()
         && let Some(listener) = lock(&LISTENERS).get(&address)
@@ -94,22 +94,22 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// A connection, by the shortest way there is.
+/// A connection over any of the transports.
 #[derive(Debug)]
 pub enum Stream {
-    /// From or to any machine.
+    /// A TCP connection.
     Tcp(TcpStream),
-    /// Within this process, with where the server of the two listens.
+    /// A pipe within this process, with the listener's address.
     Memory(DuplexStream, SocketAddr),
-    /// On this machine, likewise.
+    /// A Unix socket, with the listener's address.
     Unix(unix::Socket, SocketAddr),
 }
 
 impl Stream {
-    /// The own end; without TCP, where the server of the two listens.
+    /// The local address of a TCP connection, or the listener's address for other transports.
     ///
     /// # Errors
-    /// The connection has ended.
+    /// The socket's address cannot be read.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::Tcp(stream) => stream.local_addr(),

@@ -1,4 +1,4 @@
-//! Shell. turmoil's network, with the methods of tokio's types that it lacks.
+//! Shell. Adapts turmoil's simulated network to the API of the system's network.
 
 use std::io;
 use std::net::SocketAddr;
@@ -13,27 +13,27 @@ use super::Sharing;
 #[derive(Debug)]
 pub struct Listening(SocketAddr);
 
-/// Takes the address; it is bound when a runtime has the listener.
+/// Records the address, which [`TcpListener::from_std`] binds later.
 ///
 /// # Errors
-/// None; as in the system's network.
+/// Never fails.
 pub fn listen(address: SocketAddr, _sharing: Sharing) -> io::Result<Listening> {
     Ok(Listening(address))
 }
 
 impl Listening {
-    /// Where it listens.
+    /// The address to listen on.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         Ok(self.0)
     }
 
-    /// Nothing blocks here.
+    /// Does nothing, because simulated sockets never block.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn set_nonblocking(&self, _nonblocking: bool) -> io::Result<()> {
         Ok(())
     }
@@ -46,7 +46,7 @@ impl TcpListener {
     /// Binds the address.
     ///
     /// # Errors
-    /// The host has a listener there.
+    /// The address is in use on this host.
     pub fn from_std(listening: Listening) -> io::Result<Self> {
         match poll_once(turmoil::net::TcpListener::bind(listening.0)) {
             Poll::Ready(bound) => bound.map(Self),
@@ -54,18 +54,18 @@ impl TcpListener {
         }
     }
 
-    /// The next connection.
+    /// Accepts the next connection.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub async fn accept(&self) -> io::Result<(TcpStream, SocketAddr)> {
         self.0.accept().await
     }
 
-    /// Where it listens.
+    /// The bound address.
     ///
     /// # Errors
-    /// None.
+    /// Never fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
     }
@@ -74,7 +74,7 @@ impl TcpListener {
 /// Connects to `host:port`.
 ///
 /// # Errors
-/// Nobody listens there.
+/// The connection is refused.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     TcpStream::connect(address).await
 }

@@ -1,4 +1,4 @@
-//! Shell. The network of the operating system.
+//! Shell. TCP listeners and connections on the operating system's network.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -11,18 +11,16 @@ pub use tokio::net::{TcpListener, TcpStream};
 
 use super::Sharing;
 
-/// A listener that no runtime has yet; [`TcpListener::from_std`] gives it to one.
+/// A bound listener that is not yet registered with a runtime. See [`TcpListener::from_std`].
 pub type Listening = std::net::TcpListener;
 
 /// How many connections may wait to be accepted.
 const BACKLOG: i32 = 1_024;
-/// After a silence of so long the system asks the other side whether it is still there.
 const KEEPALIVE_AFTER: Duration = Duration::from_secs(60);
-/// It asks again each time after so long; when nothing comes to several of these questions, nine on
-/// Linux, the connection fails.
+/// Interval between probes. The connection fails after several unanswered ones (nine on Linux).
 const KEEPALIVE_EVERY: Duration = Duration::from_secs(10);
 
-/// What holds of every connection: small writes go out at once, and a dead peer is noticed.
+/// Enables keepalive to detect dead peers, and disables Nagle's algorithm.
 fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_AFTER).with_interval(KEEPALIVE_EVERY);
     socket.set_tcp_keepalive(&keepalive)?;
@@ -32,25 +30,25 @@ fn prepare(socket: &SockRef<'_>) -> io::Result<()> {
 /// Connects to `host:port`, or to the first of several addresses that accepts.
 ///
 /// # Errors
-/// Nobody listens there.
+/// The name does not resolve, or no address accepts the connection.
 pub async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     let stream = TcpStream::connect(address).await?;
     prepare(&SockRef::from(&stream))?;
     Ok(stream)
 }
 
-/// Opens a listener that does not block, at an address that a restart can have again at once.
+/// Opens a non-blocking listener with `SO_REUSEADDR`, so that a restart can rebind immediately.
 ///
-/// `[::]` is every address of the machine, of IPv4 as well; without IPv6 it is those of IPv4.
+/// `[::]` listens on all IPv6 and IPv4 addresses, or only on IPv4 if IPv6 is unavailable.
 ///
 /// # Errors
-/// The address cannot be had.
+/// The address cannot be bound.
 pub fn listen(address: SocketAddr, sharing: Sharing) -> io::Result<Listening> {
     bind(address, sharing)
         .or_else(|error| bind(without_ipv6(address, &error).ok_or(error)?, sharing))
 }
 
-/// In the place of `[::]`, where an error says that there is no IPv6.
+/// Returns `0.0.0.0` as the fallback for `[::]` if the error shows that IPv6 is unavailable.
 fn without_ipv6(address: SocketAddr, error: &io::Error) -> Option<SocketAddr> {
     let is_absent =
         matches!(Errno::from_io_error(error), Some(Errno::AFNOSUPPORT | Errno::ADDRNOTAVAIL));
@@ -69,7 +67,7 @@ fn bind(address: SocketAddr, sharing: Sharing) -> io::Result<Listening> {
     socket.set_reuse_address(true)?;
     socket.set_reuse_port(sharing == Sharing::Shared)?;
     socket.set_nonblocking(true)?;
-    // Connections take over these options from their listener.
+    // Accepted connections inherit these options.
     prepare(&SockRef::from(&socket))?;
     socket.bind(&address.into())?;
     socket.listen(BACKLOG)?;
@@ -83,7 +81,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn both_ends_notice_a_dead_peer() {
+    async fn both_ends_use_keepalive_and_nodelay() {
         let listening = listen(([127, 0, 0, 1], 0).into(), Sharing::Alone).expect("a free port");
         let address = listening.local_addr().expect("bound").to_string();
         let listener = TcpListener::from_std(listening).expect("a listener");
@@ -98,17 +96,17 @@ mod tests {
     }
 
     #[test]
-    fn everywhere_is_reached_by_both_families() {
+    fn the_wildcard_address_is_dual_stack() {
         let listener = listen((Ipv6Addr::UNSPECIFIED, 0).into(), Sharing::Shared).unwrap();
         let port = listener.local_addr().unwrap().port();
         assert!(TcpStream::connect((Ipv4Addr::LOCALHOST, port)).is_ok());
-        // A machine may have no IPv6.
+        // The machine may lack IPv6.
         let has_ipv6 = std::net::TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok();
         assert_eq!(TcpStream::connect((Ipv6Addr::LOCALHOST, port)).is_ok(), has_ipv6);
     }
 
     #[test]
-    fn only_everywhere_falls_back_and_only_without_ipv6() {
+    fn only_the_wildcard_address_falls_back_and_only_without_ipv6() {
         let fallback = |address: &str, errno: Errno| {
             without_ipv6(address.parse().unwrap(), &errno.into()).map(|found| found.to_string())
         };

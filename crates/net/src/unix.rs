@@ -1,5 +1,5 @@
-//! Shell. Unix sockets beside listeners on loopback addresses: they spare the work of TCP. Their
-//! names are abstract, so they end with their process. Only Linux has those.
+//! Shell. Unix sockets that accompany loopback listeners, to avoid the overhead of TCP. They use
+//! Linux's abstract namespace, so their names disappear with the process.
 
 use std::io::{self, IoSlice};
 use std::net::SocketAddr;
@@ -13,8 +13,9 @@ use tokio::io::AsyncWrite as _;
 use tokio::net::unix::pipe::{Receiver, Sender};
 use tokio::net::{UnixListener, UnixStream};
 
-/// One connection, as two ends of pipes. Who asks for room in a Unix socket is woken whenever the
-/// other side reads. A [`UnixStream`] always asks, and this only while there is none.
+/// A Unix socket, registered with tokio as the two ends of a pipe. A task with write interest in a
+/// Unix socket is woken whenever the peer reads. [`UnixStream`] always registers that interest;
+/// this type does so only while the send buffer is full.
 #[derive(Debug)]
 pub struct Socket {
     pub(super) input: Receiver,
@@ -25,12 +26,12 @@ fn name(address: SocketAddr) -> Option<String> {
     (cfg!(target_os = "linux") && address.ip().is_loopback()).then(|| format!("\0ringkv/{address}"))
 }
 
-/// Beside the listener that this process has at the address, where that can be.
+/// Binds the Unix socket that accompanies the TCP listener at `address`, if possible.
 pub(super) fn listen(address: SocketAddr) -> Option<UnixListener> {
     UnixListener::bind(name(address)?).ok()
 }
 
-/// To such a listener of the same user: anybody may take a name that is free.
+/// Connects to the Unix socket for `address`. Checks its owner, because any user can bind a name.
 pub(super) async fn connect(address: SocketAddr) -> Option<Socket> {
     let stream = UnixStream::connect(name(address)?).await.ok()?;
     let is_own = stream.peer_cred().ok()?.uid() == rustix::process::geteuid().as_raw();

@@ -1,22 +1,22 @@
-//! Shell. Work that blocks its thread, as on a disk. It runs on a thread for such work; in a
-//! simulation in place, after and before a while in which other things happen.
+//! Shell. Runs blocking work, such as disk I/O, on tokio's blocking pool. A simulation runs it
+//! inline instead, between two random delays that let other tasks interleave.
 
-/// The work did not end: it panicked, or the runtime is being shut down.
+/// The work did not complete, because it panicked or the runtime is shutting down.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Interrupted(String);
 
 impl std::fmt::Display for Interrupted {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "work in the background did not end: {}", self.0)
+        write!(f, "a blocking task did not complete: {}", self.0)
     }
 }
 
 impl std::error::Error for Interrupted {}
 
-/// Runs the work and waits for it. Once begun it goes on to its end, even if nobody waits.
+/// Runs the work and returns its result. Once started, it completes even if the future is dropped.
 ///
 /// # Errors
-/// It did not end.
+/// The work panicked, or the runtime is shutting down.
 #[cfg(not(feature = "simulation"))]
 pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
@@ -24,10 +24,10 @@ pub async fn run<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.map_err(|error| Interrupted(error.to_string()))
 }
 
-/// Runs the work in place.
+/// Runs the work inline, with a simulated disk delay before and after.
 ///
 /// # Errors
-/// None.
+/// Never fails.
 #[cfg(feature = "simulation")]
 pub async fn run<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,

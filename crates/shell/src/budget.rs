@@ -1,7 +1,8 @@
-//! Shell. Memory that all connections share, and how long a client may leave its answers unread.
+//! Shell. Limits the memory of all client connections together, and how long a client may leave its
+//! replies unread.
 //!
-//! When the memory is spent, one connection has to go: that which keeps the most that its client
-//! does not read.
+//! When the budget is exceeded, the largest connection is evicted, preferring those that have
+//! unread replies.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,26 +13,26 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// So many bytes a connection keeps without being counted, so that most never are.
+/// Connections that use at most this many bytes are not counted, so most never take the lock.
 pub const FREE_BYTES: usize = 64 << 10;
 
-/// What a connection keeps in memory.
+/// A connection's memory usage.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Kept {
-    /// Commands without an answer, and answers.
+    /// The total size of its pending commands and buffered replies.
     pub bytes: usize,
-    /// Answers that the client could read.
+    /// The size of the replies that are ready for the client to read.
     pub unread_bytes: usize,
-    /// Whether nothing goes on before it does.
+    /// Whether the connection is stalled until the client reads.
     pub must_read: bool,
 }
 
-/// Why a connection has to go although its client may want to stay.
+/// Why a connection is evicted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Excess {
-    /// The memory for all connections is spent.
+    /// The shared memory budget is exhausted.
     Spent,
-    /// The client has read nothing for too long.
+    /// The client has not read anything for too long.
     Unread,
 }
 
@@ -39,15 +40,15 @@ impl fmt::Display for Excess {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Spent => {
-                "all clients together take more than --max-clients-bytes, and it leaves the most \
-                 unread"
+                "total client memory exceeds --max-clients-bytes, and this client has the most \
+                 unread replies"
             }
-            Self::Unread => "it sends more and more commands and does not read their answers",
+            Self::Unread => "the client keeps sending commands without reading the replies",
         })
     }
 }
 
-/// See the module.
+/// The memory budget shared by all client connections of a process.
 #[derive(Debug)]
 pub struct Budget {
     bytes_max: usize,
@@ -69,18 +70,18 @@ struct Holder {
 }
 
 impl Budget {
-    /// So many bytes for all connections, beside [`FREE_BYTES`] for each, and so much time for a
-    /// client that has to read.
+    /// Creates a budget with a limit in bytes, which excludes connections within [`FREE_BYTES`],
+    /// and a timeout for stalled clients.
     pub fn new(bytes_max: usize, unread_wait: Duration) -> Arc<Self> {
         Arc::new(Self { bytes_max, unread_wait, holders: Mutex::default() })
     }
 
-    /// For another connection, which keeps nothing yet.
+    /// Creates the share of a new connection, which uses no memory yet.
     pub fn share(self: &Arc<Self>) -> Share {
         Share { budget: Arc::clone(self), number: None, unread: None }
     }
 
-    /// What is kept at present.
+    /// The bytes currently counted against the budget.
     pub fn bytes(&self) -> usize {
         self.holders().bytes
     }
@@ -97,7 +98,7 @@ impl Holders {
         Some(waker)
     }
 
-    /// Who reads is spared as long as possible.
+    /// The connection to evict. Clients that read their replies are evicted last.
     fn greatest(&self) -> Option<u64> {
         let size = |holder: &Holder| (holder.kept.unread_bytes > 0, holder.kept.bytes);
         let greatest = self.by_number.iter().max_by_key(|(_, holder)| size(holder));
@@ -105,22 +106,22 @@ impl Holders {
     }
 }
 
-/// The part of one connection.
+/// One connection's share of a [`Budget`], which is released on drop.
 #[derive(Debug)]
 pub struct Share {
     budget: Arc<Budget>,
-    /// Given with the first bytes that count.
+    /// The connection's key in the budget, assigned while its usage is counted.
     number: Option<u64>,
-    /// What a client leaves unread that has to read, and since when.
+    /// For a stalled connection, the unread bytes and the time when that number last changed.
     unread: Option<(usize, Instant)>,
 }
 
 impl Share {
-    /// The connection keeps this from now on. Answers until when the client has to have read
-    /// something, if it has to. The task is woken if the connection has to go earlier.
+    /// Records the connection's current usage. If it is stalled, returns the deadline by which the
+    /// client must read something. `waker` is woken if the connection is evicted before then.
     ///
     /// # Errors
-    /// The connection has to go.
+    /// The connection has been evicted and must be closed.
     pub fn keep(
         &mut self,
         kept: Kept,
@@ -170,12 +171,12 @@ impl Share {
         Ok(())
     }
 
-    /// Whether the connection was found to keep so much that it counts.
+    /// Whether the last recorded usage was large enough to count against the budget.
     pub const fn is_counted(&self) -> bool {
         self.number.is_some()
     }
 
-    /// Waits until the connection has to go, for the task that calls [`Share::keep`].
+    /// Completes when the connection is evicted. Only for the task that calls [`Share::keep`].
     pub async fn spent(&self) {
         poll_fn(|_| if self.is_spent() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn little_is_not_counted() {
+    fn small_connections_are_not_counted() {
         let budget = Budget::new(0, WAIT);
         let mut share = budget.share();
         assert!(keep(&mut share, unread(FREE_BYTES)));
@@ -228,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn who_keeps_the_most_unread_goes() {
+    fn the_largest_connection_with_unread_replies_is_evicted() {
         let budget = Budget::new(MAX, WAIT);
         let [mut reader, mut small, mut great] = [(); 3].map(|()| budget.share());
         assert!(keep(&mut reader, kept(MAX / 2)));
@@ -238,11 +239,11 @@ mod tests {
         assert!(great.is_spent() && !small.is_spent() && !reader.is_spent());
         assert!(!keep(&mut great, unread(MAX / 5 + 1)));
         assert!(keep(&mut small, unread(MAX / 5)));
-        assert!(!keep(&mut reader, kept(MAX + 1)), "alone it is too much");
+        assert!(!keep(&mut reader, kept(MAX + 1)), "exceeds the budget on its own");
     }
 
     #[test]
-    fn what_a_connection_kept_comes_free_with_it() {
+    fn dropping_a_share_releases_its_memory() {
         let budget = Budget::new(MAX, WAIT);
         let [mut first, mut second] = [(); 2].map(|()| budget.share());
         assert!(keep(&mut first, kept(MAX)));
@@ -253,7 +254,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_to_read_may_be_slow_but_not_still() {
+    fn a_stalled_client_may_read_slowly_but_must_make_progress() {
         let budget = Budget::new(MAX, WAIT);
         let (mut share, start) = (budget.share(), Instant::now());
         let mut keep = |unread_bytes, must_read, at| {

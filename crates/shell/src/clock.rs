@@ -1,17 +1,17 @@
-//! Shell. Time comes from here, so that code that depends on it can be given another clock.
+//! Shell. Clocks, behind a trait so that tests can control time.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-// Which stands still with a simulation.
+// Unlike std's `Instant`, tokio's follows simulated time.
 use tokio::time::Instant;
 
 /// A source of time.
 pub trait Clock: Send + Sync {
-    /// Milliseconds since the Unix epoch by the wall clock. It may jump, backwards too.
+    /// Wall-clock time in milliseconds since the Unix epoch. It may jump in either direction.
     fn unix_ms(&self) -> u64;
 
-    /// Time since an arbitrary moment. It never falls.
+    /// Time since an arbitrary moment. It never decreases.
     fn monotonic(&self) -> Duration;
 }
 
@@ -57,7 +57,7 @@ pub struct SystemClock {
 }
 
 impl SystemClock {
-    /// A clock whose monotonic time begins now.
+    /// Creates a clock whose monotonic time starts now.
     pub fn new() -> Self {
         Self { start: Instant::now() }
     }
@@ -79,7 +79,7 @@ impl Clock for SystemClock {
     }
 }
 
-/// Time since the machine was started, while it slept as well; in a simulation that of this host.
+/// Time since boot, including time spent suspended on Linux. In a simulation, the host's time.
 pub fn since_boot() -> Duration {
     #[cfg(all(target_os = "linux", not(feature = "simulation")))]
     let time = rustix::time::clock_gettime(rustix::time::ClockId::Boottime);
@@ -90,7 +90,7 @@ pub fn since_boot() -> Duration {
     time.try_into().unwrap_or_default()
 }
 
-/// How long the calling thread has had a processor; nothing in a simulation, which has none.
+/// CPU time used by the calling thread. Always zero in a simulation.
 pub fn thread_time() -> Duration {
     if cfg!(feature = "simulation") {
         return Duration::ZERO;

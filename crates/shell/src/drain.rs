@@ -1,18 +1,18 @@
-//! Shell. An orderly end: every task holds a token, is told to finish, and is waited for.
+//! Shell. Graceful shutdown: each task holds a token, through which it is signaled and awaited.
 
 use std::time::Duration;
 
 use tokio::sync::watch;
 
-/// The side that says when to finish.
+/// Signals tasks to finish and waits for them.
 #[derive(Debug)]
 pub struct Drain(watch::Sender<bool>);
 
-/// The side of a task. The task counts as finished when its token, and every clone, is dropped.
+/// Held by a task, which counts as finished once the token and all its clones are dropped.
 #[derive(Clone, Debug)]
 pub struct DrainToken(watch::Receiver<bool>);
 
-/// A new pair.
+/// Creates a drain and its first token.
 pub fn channel() -> (Drain, DrainToken) {
     let (sender, receiver) = watch::channel(false);
     (Drain(sender), DrainToken(receiver))
@@ -26,20 +26,20 @@ pub struct Unfinished {
 }
 
 impl Drain {
-    /// Another token.
+    /// Creates another token.
     pub fn token(&self) -> DrainToken {
         DrainToken(self.0.subscribe())
     }
 
-    /// Tells every task to finish, without waiting.
+    /// Signals every task to finish, without waiting.
     pub fn start(&self) {
         self.0.send_replace(true);
     }
 
-    /// Tells every task to finish and waits until all tokens are dropped, for so long at most.
+    /// Signals every task to finish, and waits up to `grace` for all tokens to be dropped.
     ///
     /// # Errors
-    /// When the grace is over and some tokens are still held.
+    /// Some tokens are still held after the grace period.
     pub async fn finish(self, grace: Duration) -> Result<(), Unfinished> {
         self.start();
         tokio::time::timeout(grace, self.0.closed())
@@ -49,12 +49,12 @@ impl Drain {
 }
 
 impl DrainToken {
-    /// Waits until it is time to finish (also when the [`Drain`] itself is gone).
+    /// Waits until the drain starts or the [`Drain`] is dropped.
     pub async fn signaled(&self) {
         let _ = self.0.clone().wait_for(|draining| *draining).await;
     }
 
-    /// Whether it is time to finish (also when the [`Drain`] itself is gone).
+    /// Whether the drain has started or the [`Drain`] has been dropped.
     pub fn is_draining(&self) -> bool {
         *self.0.borrow() || self.0.has_changed().is_err()
     }

@@ -1,12 +1,12 @@
-//! Pure. Exit codes of all processes, as in BSD's `sysexits.h` where it has one that fits.
+//! Pure. The exit codes of all processes. They follow BSD's `sysexits.h` if it has a suitable code.
 
-/// All went well.
+/// Success.
 pub const OK: u8 = 0;
-/// Failed for a reason that has no code of its own.
+/// A failure that has no more specific code.
 pub const FAILURE: u8 = 1;
-/// Wrong arguments or configuration; starting again with the same ones will not help.
+/// Invalid arguments or configuration. Restarting with the same ones will not help.
 pub const USAGE: u8 = 64;
-/// Something that is needed is not there: a port is taken, a server does not answer.
+/// A required resource is unavailable: for example, a port is in use or a server does not respond.
 pub const UNAVAILABLE: u8 = 69;
-/// Storage failed, is damaged, or belongs to another server.
+/// Storage has failed, is corrupt, or belongs to another shard.
 pub const STORAGE: u8 = 74;

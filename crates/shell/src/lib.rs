@@ -1,6 +1,6 @@
-//! Shell. What every process of ringkv needs from the outside: clock, randomness, signals, an
-//! orderly end, memory for connections, exit codes. Only this crate reads
-//! the wall clock and entropy; deadlines of tasks are tokio's, which a simulation can stop.
+//! Shell. The operating system services that every ringkv process needs: clocks, randomness,
+//! signals, graceful shutdown, resource limits and exit codes. Only this crate reads the wall clock
+//! or entropy. Timeouts use tokio's clock, which a simulation controls.
 
 pub mod blocking;
 pub mod budget;

@@ -1,24 +1,24 @@
-//! Shell. How many files and connections the process may have open, and who gets how many of them:
-//! clients never take those that health, administration, handoffs and tables need.
+//! Shell. Divides the process's file descriptor limit among its uses, so that clients cannot starve
+//! health checks, the admin API, handoffs or the store.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// What files are for. What is left over is for logs, journals and the connections that the process
-/// makes itself.
+/// A use of file descriptors that has its own quota. The remainder is for logs, WAL files and
+/// outbound connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Purpose {
-    /// Connections of Redis clients and routers.
+    /// Connections from Redis clients and routers.
     Clients,
-    /// Tables of the store.
+    /// The store's table files.
     Tables,
-    /// Connections for HTTP: health, metrics, administration, values.
+    /// HTTP connections: health checks, metrics, the admin API and the data API.
     Requests,
-    /// Connections of servers that hand over data.
+    /// Inbound handoff connections.
     Handoffs,
 }
 
 impl Purpose {
-    /// Its part of all files is one in so many.
+    /// The quota is the process's limit divided by this number.
     const fn part(self) -> u64 {
         match self {
             Self::Clients => 2,
@@ -29,7 +29,7 @@ impl Purpose {
     }
 }
 
-/// So many files for this purpose as are wanted, or all of its part where that is less.
+/// Returns the requested number of file descriptors, capped at the quota for this purpose.
 pub fn at_most(wanted: usize, purpose: Purpose) -> usize {
     let limit = raise();
     let allowed = part(wanted, purpose, limit);
@@ -37,21 +37,21 @@ pub fn at_most(wanted: usize, purpose: Purpose) -> usize {
         tracing::warn!(
             wanted,
             allowed,
-            "fewer clients than wanted: the system allows too few open files (ulimit -Hn)"
+            "lowering the client limit: the open file limit (ulimit -Hn) is too low"
         );
     }
     allowed
 }
 
-/// Takes all files that the system allows, for this process and what it starts: usually that is
-/// much more than what a process begins with. `None`: any number.
+/// Raises the soft limit on open files to the hard limit, which is usually much higher. Child
+/// processes inherit it. Returns the limit now in effect, or `None` if there is no limit.
 pub fn raise() -> Option<u64> {
     let before = getrlimit(Resource::Nofile);
     let all = Rlimit { current: before.maximum, ..before };
     match setrlimit(Resource::Nofile, all) {
         Ok(()) => all.current,
         Err(error) => {
-            tracing::debug!(%error, "the limit of open files stays as it is");
+            tracing::debug!(%error, "cannot raise the open file limit");
             before.current
         }
     }
@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_leave_half_of_the_files_to_others() {
+    fn clients_get_at_most_half_of_the_limit() {
         assert_eq!(part(10_000, Purpose::Clients, None), 10_000);
         assert_eq!(part(10_000, Purpose::Clients, Some(20_000)), 10_000);
         assert_eq!(part(10_000, Purpose::Clients, Some(19_998)), 9_999);
@@ -75,7 +75,7 @@ mod tests {
     }
 
     #[test]
-    fn all_together_fit() {
+    fn all_quotas_fit_within_the_limit() {
         use Purpose::{Clients, Handoffs, Requests, Tables};
         let parts = [Clients, Tables, Requests, Handoffs];
         let all: usize = parts.map(|purpose| part(usize::MAX, purpose, Some(1_024))).iter().sum();
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_allowed_is_taken() {
+    fn the_soft_limit_is_raised_to_the_hard_limit() {
         let limit = raise();
         let now = getrlimit(Resource::Nofile);
         assert_eq!((now.current, limit), (now.maximum, now.maximum));

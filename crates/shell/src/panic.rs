@@ -1,12 +1,10 @@
-//! Shell. A panic ends the process, whatever thread it is in: state that nobody can vouch for
-//! serves nobody.
+//! Shell. Aborts the process on a panic in any thread, because its state can no longer be trusted.
 
 use std::panic;
 use std::process;
 
-/// From here on a panic, once it has been reported as usual, aborts the process, before anything
-/// unwinds. As `panic = "abort"` of a profile does, but without a second build of every
-/// dependency for tests, which unwind.
+/// Installs a hook that reports a panic as usual and then aborts without unwinding. Unlike `panic =
+/// "abort"` in a profile, this needs no second build of every dependency for tests, which unwind.
 pub fn abort_on_panic() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |info| {

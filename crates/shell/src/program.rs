@@ -1,4 +1,4 @@
-//! Shell. Starts the running program again, also after its file was replaced or deleted.
+//! Shell. Re-executes the running program, even after its file has been replaced or deleted.
 
 use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::process::CommandExt as _;
@@ -9,13 +9,13 @@ use std::{env, fs, io};
 /// On Linux, a link to the running program that outlasts the program's file name.
 const RUNNING: &str = "/proc/self/exe";
 
-/// A command that starts the version of the program that is running now.
+/// Returns a command that starts the version of the program that is running now.
 ///
-/// A newer file at the same path is not started: it might not take this version's arguments, and it
-/// would upgrade stored data before anyone has decided to.
+/// A newer file at the same path is not started: it might not accept this version's arguments, and
+/// it would upgrade stored data before anyone has decided to.
 ///
 /// # Errors
-/// The operating system does not say where the program is.
+/// The path of the running program cannot be determined.
 pub fn command() -> io::Result<Command> {
     let inode = |path: &Path| fs::metadata(path).ok().map(|file| (file.dev(), file.ino()));
     let path = env::current_exe();

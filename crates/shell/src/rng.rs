@@ -1,17 +1,17 @@
-//! Shell. Randomness comes from here, so that code that draws can be given a seeded source.
+//! Shell. Randomness, behind a trait so that tests can use a seeded source.
 
 /// A source of random bits.
 pub trait Rng: Send + Sync {
     /// 64 random bits.
     fn next_u64(&self) -> u64;
 
-    /// 128 random bits, as for an identity that must never be drawn twice.
+    /// 128 random bits, enough for a globally unique ID.
     fn next_u128(&self) -> u128 {
         (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64())
     }
 }
 
-/// The operating system's randomness; in a simulation what follows from its seed.
+/// The operating system's random number generator. In a simulation, a seeded generator.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OsRng;
 
@@ -21,14 +21,13 @@ impl Rng for OsRng {
         crate::simulation::next_u64()
     }
 
-    /// Ends the process where the operating system has no randomness to give: an identity drawn
-    /// from anything else could be drawn twice.
+    /// Exits the process if the generator fails, because a fallback could produce duplicate IDs.
     #[cfg(not(feature = "simulation"))]
     fn next_u64(&self) -> u64 {
         match getrandom::u64() {
             Ok(bits) => bits,
             Err(error) => {
-                tracing::error!(%error, "the operating system gives no random numbers");
+                tracing::error!(%error, "cannot get random numbers from the operating system");
                 std::process::exit(crate::exit::FAILURE.into());
             }
         }

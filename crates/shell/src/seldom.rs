@@ -1,13 +1,12 @@
-//! Shell. Keeps what may happen very often from flooding the log.
+//! Shell. Rate limiting for log messages about frequent events.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// How often something is told that happens all the time, unless said otherwise.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// See the module.
+/// Counts the occurrences of an event and decides which of them to log.
 #[derive(Debug)]
 pub struct Seldom {
     pause: Duration,
@@ -22,12 +21,12 @@ impl Default for Seldom {
 }
 
 impl Seldom {
-    /// Tells again after this pause at the earliest.
+    /// Creates a limiter with this minimum interval between messages.
     pub const fn new(pause: Duration) -> Self {
         Self { pause, told: None, times: 0 }
     }
 
-    /// It has happened again. Where it is to be told now: how many times since it was told last.
+    /// Records an occurrence. If it should be logged, returns the count since the last message.
     pub fn tell(&mut self) -> Option<u64> {
         self.tell_at(Instant::now())
     }
@@ -47,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_happens_often_is_told_seldom() {
+    fn frequent_events_are_logged_once_per_interval() {
         let (mut seldom, start) = (Seldom::default(), Instant::now());
         assert_eq!(seldom.tell_at(start), Some(1));
         assert_eq!([(); 3].map(|()| seldom.tell_at(start)), [None; 3]);

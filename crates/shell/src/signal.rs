@@ -1,48 +1,48 @@
-//! Shell. When to stop: SIGTERM, SIGINT, or (for a child process) the end of standard input.
+//! Shell. Shutdown requests: SIGTERM, SIGINT or, for a child process, EOF on standard input.
 
 use std::io::{self, Read};
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::oneshot;
 
-/// What asked the process to stop.
+/// What triggered the shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
     /// SIGTERM.
     Terminate,
-    /// SIGINT, as by Ctrl-C.
+    /// SIGINT, for example from Ctrl-C.
     Interrupt,
-    /// Standard input ended: the parent process is gone.
+    /// EOF on standard input, which means that the parent process has exited.
     ParentGone,
 }
 
-/// Waits until the process is asked to stop. With `stdin_too` the end of standard input counts as
-/// well, so that a child never outlives a parent that was killed.
+/// Waits for a shutdown request. With `exit_with_stdin`, EOF on standard input also counts, so that
+/// a child never outlives a parent that was killed.
 ///
 /// # Errors
-/// Where the operating system lets no handler be installed.
+/// The signal handlers cannot be installed.
 pub async fn shutdown(stdin_too: bool) -> io::Result<Reason> {
     Ok(Shutdown::listen(stdin_too)?.asked().await)
 }
 
-/// Hears each time that the process is asked to stop.
+/// A listener that can receive repeated shutdown requests.
 #[derive(Debug)]
 pub struct Shutdown {
     terminate: Signal,
     interrupt: Signal,
-    /// Told once.
+    /// `None` if standard input is not watched, or once its EOF has been reported.
     stdin_ended: Option<oneshot::Receiver<()>>,
 }
 
 impl Shutdown {
-    /// As [`shutdown`].
+    /// Starts listening for the same requests as [`shutdown`].
     ///
     /// # Errors
-    /// Where the operating system lets no handler be installed.
+    /// The signal handlers cannot be installed.
     pub fn listen(stdin_too: bool) -> io::Result<Self> {
         let (ended, end) = oneshot::channel();
         if stdin_too {
-            // A thread of its own: a read of standard input can be neither polled nor interrupted.
+            // Use a dedicated thread: a read of standard input can be neither polled nor cancelled.
             std::thread::Builder::new().name("stdin".into()).spawn(move || {
                 read_to_end(io::stdin().lock());
                 let _ = ended.send(());
@@ -55,7 +55,7 @@ impl Shutdown {
         })
     }
 
-    /// Waits until it is asked, or asked again.
+    /// Waits for the next shutdown request.
     pub async fn asked(&mut self) -> Reason {
         let stdin_ended = self.stdin_ended.as_mut();
         let parent_gone = async {
@@ -76,7 +76,7 @@ impl Shutdown {
     }
 }
 
-/// Reads and forgets until the input ends or fails.
+/// Discards input until EOF or an error.
 pub(crate) fn read_to_end(mut input: impl Read) {
     let mut buffer = [0; 64];
     loop {

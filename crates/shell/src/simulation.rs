@@ -1,5 +1,5 @@
-//! Shell. What a simulation decides in the place of the operating system. All of it is of the
-//! thread that simulates, and follows from the seed.
+//! Shell. Simulated randomness, disk latency and clock skew. All state is local to the simulation's
+//! thread and determined by the seed.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -12,7 +12,7 @@ thread_local! {
     static CLOCK_OFFSETS: RefCell<BTreeMap<IpAddr, i64>> = const { RefCell::new(BTreeMap::new()) };
 }
 
-/// Begins a simulation: all randomness follows from this seed from now on.
+/// Resets the state for a new simulation with this seed.
 pub fn seed(seed: u64) {
     RANDOM.set(seed);
     SLOWEST.set(Duration::ZERO);
@@ -28,23 +28,22 @@ pub fn next_u64() -> u64 {
     mixed ^ (mixed >> 31)
 }
 
-/// From now on work that blocks takes up to this long, before and again after it.
+/// Sets the maximum delay before and after each piece of blocking work.
 pub fn set_slowest_disk(slowest: Duration) {
     SLOWEST.set(slowest);
 }
 
-/// From now on the wall clock of the host at this address differs by so many milliseconds from
-/// that of the simulation.
+/// Sets the skew of a host's wall clock from the simulation's clock, in milliseconds.
 pub fn set_clock_offset(host: IpAddr, offset_ms: i64) {
     CLOCK_OFFSETS.with_borrow_mut(|offsets| offsets.insert(host, offset_ms));
 }
 
-/// How the wall clock of a host differs, in milliseconds.
+/// The skew of a host's wall clock, in milliseconds.
 pub fn clock_offset(host: IpAddr) -> i64 {
     CLOCK_OFFSETS.with_borrow(|offsets| offsets.get(&host).copied().unwrap_or(0))
 }
 
-/// A while, as a disk may take.
+/// Sleeps for a random disk latency.
 pub async fn delay() {
     let slowest_us = u64::try_from(SLOWEST.get().as_micros()).unwrap_or(u64::MAX);
     if slowest_us > 0 {

@@ -22,12 +22,12 @@ fn a_drain_waits_for_every_token() {
         });
         drop(token);
         assert_eq!(drain.finish(Duration::from_secs(60)).await, Ok(()));
-        assert!(task.await.expect("the task ends"));
+        assert!(task.await.expect("the task completes"));
     });
 }
 
 #[test]
-fn a_drain_gives_up_after_its_grace() {
+fn a_drain_times_out_after_its_grace_period() {
     block_on(async {
         let (drain, _held) = drain::channel();
         let _also_held = drain.token();
@@ -37,7 +37,7 @@ fn a_drain_gives_up_after_its_grace() {
 }
 
 #[test]
-fn a_token_without_its_drain_says_finish() {
+fn dropping_the_drain_signals_its_tokens() {
     block_on(async {
         let (drain, token) = drain::channel();
         drop(drain);
@@ -55,27 +55,27 @@ fn clocks_and_randomness() {
 }
 
 #[test]
-fn input_is_read_to_its_end() {
+fn input_is_read_until_eof() {
     signal::read_to_end(&[0_u8; 1_000][..]);
 }
 
-/// Set for the process in which [`a_panic_aborts_the_process`] panics.
+/// Set in the child process in which [`a_panic_aborts_the_process`] panics.
 const PANICS: &str = "RINGKV_TEST_PANICS";
 
 #[test]
 fn a_panic_aborts_the_process() {
     if std::env::var_os(PANICS).is_some() {
         crate::panic::abort_on_panic();
-        // Were it to unwind, this process would end well.
-        let _ = std::thread::spawn(|| assert!(std::hint::black_box(false), "meant")).join();
+        // If the panic unwound, this process would exit successfully.
+        let _ = std::thread::spawn(|| assert!(std::hint::black_box(false), "deliberate")).join();
         return;
     }
     let output = std::process::Command::new(std::env::current_exe().expect("this program"))
         .args(["--exact", "tests::a_panic_aborts_the_process", "--nocapture"])
         .env(PANICS, "1")
         .output()
-        .expect("it runs");
+        .expect("the child starts");
     let message = String::from_utf8_lossy(&output.stderr);
-    assert!(message.contains("panicked at") && message.contains("meant"), "{message}");
-    assert_eq!(output.status.signal(), Some(6), "ended by SIGABRT");
+    assert!(message.contains("panicked at") && message.contains("deliberate"), "{message}");
+    assert_eq!(output.status.signal(), Some(6), "expected SIGABRT");
 }

@@ -1,4 +1,4 @@
-//! Shell. A copy whose server is to have no other: its log becomes a journal again.
+//! Shell. Converts a replica into an unreplicated store, whose Raft log becomes a plain WAL.
 
 use std::io;
 use std::path::Path;
@@ -11,16 +11,16 @@ use store::{OpenError, StoreConfig};
 use super::storage::CopyDisk;
 use crate::run_error::RunError;
 
-/// Makes the copy in this directory, which is locked, the only one. Unless it `gives_up` the
-/// others, it has to be alone in its group. If not, they may have what is missing here.
+/// Converts the replica in `dir`, which must be locked. Unless `force` is set, it must be the only
+/// voter of its group, because other voters may have entries that it lacks.
 pub(super) fn end_group(dir: &Path, config: StoreConfig, gives_up: bool) -> Result<(), RunError> {
     let mut disk = CopyDisk::open(dir, config, &ends_process(dir))?;
-    let failed = |error: io::Error| RunError::ended("copy", &error);
+    let failed = |error: io::Error| RunError::ended("replica", &error);
     if gives_up {
         return disk.become_alone().map_err(failed);
     }
     let id = disk.id();
-    let ended = |error| RunError::ended("copy", &error);
+    let ended = |error| RunError::ended("replica", &error);
     let (mut copy, committed) = ServerCopy::start(id, disk, Duration::ZERO).map_err(ended)?;
     if copy.voters() != [id] {
         return Err(OpenError::Copied(dir.to_owned()).into());
@@ -28,7 +28,7 @@ pub(super) fn end_group(dir: &Path, config: StoreConfig, gives_up: bool) -> Resu
     let members = copy.members_after(&committed);
     let apply = |error| failed(io::Error::other(error));
     copy.log().apply(&committed, members).map_err(apply)?;
-    // It leads by itself, and then knows that all of its log counts.
+    // The sole voter elects itself, which commits its entire log.
     let mut now = Duration::ZERO;
     while !copy.may_answer(now, now) {
         now += TICK;

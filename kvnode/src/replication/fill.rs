@@ -1,5 +1,5 @@
-//! Shell. The leader's side of filling another copy: it sends its files, as fast as the disks go,
-//! and half of the time while it has clients.
+//! Shell. The leader's side of a snapshot transfer. It streams a checkpoint within the shard's rate
+//! limit, and pauses half of the time while the shard is serving clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,21 +16,21 @@ use super::storage::CopiedEngine;
 use super::wire::{Frame, Malformed};
 use crate::admin::CopyApi;
 
-/// Pieces that are on their way, so that both disks and the network work at the same time.
+/// Chunks in flight. Several are needed to keep both disks and the network busy.
 const MAX_UNCONFIRMED: usize = 4;
-/// Before the next attempt: each has a memtable written out.
+/// Delay before a retry, because every attempt flushes a memtable.
 const RETRY_PAUSE: Duration = Duration::from_secs(3);
-/// The longest time in which the receiver hears nothing.
+/// The longest single pause, so that the receiver does not time out.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// One attempt to fill a copy.
+/// One attempt to send a snapshot to a replica.
 pub(super) struct Fill {
     pub(super) links: Arc<Links>,
     pub(super) engine: Arc<CopiedEngine>,
     pub(super) api: CopyApi,
     pub(super) host: String,
     pub(super) address: String,
-    /// What the library says to that copy once it has the files.
+    /// The `MsgSnapshot` from raft-rs, which is sent after the files.
     pub(super) message: Message,
 }
 
@@ -39,9 +39,11 @@ impl Fill {
         let (host, began) = (&self.host, Instant::now());
         let sent = self.send().await;
         match &sent {
-            Ok(n_bytes) => tracing::info!(host, n_bytes, took = ?began.elapsed(), "filled a copy"),
+            Ok(n_bytes) => {
+                tracing::info!(host, n_bytes, took = ?began.elapsed(), "sent a snapshot")
+            }
             Err(error) => {
-                tracing::warn!(host, %error, "a copy was not filled; trying again");
+                tracing::warn!(host, %error, "snapshot transfer failed; retrying");
                 sleep(RETRY_PAUSE).await;
             }
         }
@@ -51,7 +53,7 @@ impl Fill {
     async fn send(&self) -> Result<u64, Broken> {
         let (mut link, copy) = self.links.greet(&self.host, &self.address).await?;
         if copy != self.message.to {
-            return Err(Broken::Refused("it is another copy by now".to_owned()));
+            return Err(Broken::Refused("the host now has a different replica".to_owned()));
         }
         let files = self.links.files.clone();
         link.send(Frame::Offer(files.n_bytes()).encode());
@@ -64,14 +66,14 @@ impl Fill {
             (piece, checkpoint) =
                 blocking::run(move || (files.read(&mut checkpoint), checkpoint)).await?;
             let Some(Piece { path, bytes }) = piece? else { break };
-            // At most a second's worth at a time, so that a low rate is kept evenly.
+            // Send at most one second's worth at a time, so that a low rate stays smooth.
             let part_bytes = self.rate().and_then(|rate| usize::try_from(rate).ok());
             for part in bytes.chunks(part_bytes.unwrap_or(usize::MAX).max(1)) {
                 let piece = |bytes| Piece { path: path.clone(), bytes };
                 let (rate, mut turn) = (self.rate(), self.reserve(part.len()));
                 while turn > Instant::now() + MAX_PAUSE {
                     sleep(MAX_PAUSE).await;
-                    // Other transfers may use up the rate for longer than the receiver would wait.
+                    // Send a keepalive: other transfers may use up the rate for a long time.
                     send_piece(&mut link, piece(Bytes::new()), &mut n_unconfirmed).await?;
                     if self.rate() != rate {
                         turn = Instant::now();
@@ -94,7 +96,7 @@ impl Fill {
             }
         }
         link.send(Frame::Said(self.message.clone()).encode());
-        // The other side begins anew with the files. Whether it has them the library finds out.
+        // The receiver restarts to install the snapshot. Raft finds out whether that succeeded.
         loop {
             match taken(&mut link).await {
                 Err(Broken::Link(LinkError::Ended)) => return Ok(n_sent),
@@ -103,13 +105,13 @@ impl Fill {
         }
     }
 
-    /// The server's limit in bytes per second, if it has one.
+    /// The shard's transfer rate limit in bytes per second, if any.
     fn rate(&self) -> Option<u64> {
         self.api.roster.borrow().max_bytes_per_second
     }
 
-    /// Charges bytes to the server's rate limit, and returns when they may be sent. Handoffs wait
-    /// until nothing is owed, so charging in advance puts the repair of a replica before them.
+    /// Charges bytes to the shard's rate limit, and returns when they may be sent. Handoffs wait
+    /// until nothing is owed, so charging in advance gives snapshots priority over them.
     fn reserve(&self, n_bytes: usize) -> Instant {
         let (limit, now) = (&self.api.rate_limit, Instant::now());
         let Some(rate) = self.rate() else { return now };
@@ -118,13 +120,13 @@ impl Fill {
         turn
     }
 
-    /// Differs after each read and commit of the server.
+    /// Counters that change with every read and commit, to detect client activity.
     fn load(&self) -> (u64, u64) {
         (self.engine.reads.count(), self.api.metrics.entries.get())
     }
 }
 
-/// How long to rest after work that `took` so long.
+/// How long to pause after sending a chunk, given the time that it took.
 fn rest(took: Duration, has_clients: bool) -> Duration {
     if has_clients { took.min(MAX_PAUSE) } else { Duration::ZERO }
 }
@@ -157,7 +159,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn filling_leaves_time_to_clients() {
+    fn a_transfer_pauses_only_under_client_load() {
         let rest = |ms, has_clients| rest(Duration::from_millis(ms), has_clients).as_millis();
         assert_eq!([rest(5, false), rest(5, true), rest(9_000, true)], [0, 5, 1_000]);
     }

@@ -1,5 +1,5 @@
-//! Shell. Connections between the copies of a server. Each copy connects to all: what it says goes
-//! over its own connections, what it hears comes over those of others.
+//! Shell. Connections between the replicas of a shard. Every replica connects to every other one.
+//! It sends Raft messages on its outbound connections and receives them on its inbound ones.
 
 use std::io;
 use std::sync::Arc;
@@ -21,62 +21,60 @@ use super::storage::{CopyDisk, CopyFiles};
 use super::wire::{Frame, Malformed, Report};
 use crate::config::{Config, CopiesConfig, Seat};
 
-/// Connections at a time; more would be no copies.
+/// Limit on inbound connections, well above what a group needs.
 const MAX_CONNECTIONS: usize = 64;
-/// After so long without a welcome or a report a connection is given up: it may be open on this
-/// side alone.
+/// Timeout for a welcome or a report, which detects half-open connections.
 const MAX_SILENCE: Duration = Duration::from_secs(2);
-/// The same while files are sent, for which both sides wait for their disks.
+/// Timeout during a snapshot transfer, in which both sides wait for their disks.
 pub(super) const MAX_FILL_SILENCE: Duration = Duration::from_secs(60);
-/// Between two attempts to connect: at first, and at most.
+/// The initial and the maximum delay between connection attempts.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(200));
 
-/// What a copy hears of.
+/// An input to the Raft loop.
 pub(super) enum Event {
-    /// Another copy has said this.
+    /// A Raft message from a peer.
     Said(Message),
-    /// The same after its files.
+    /// A `MsgSnapshot` whose files have all arrived.
     Staged(Message, Staging),
-    /// On this host that copy answers, and takes frames.
+    /// Connected to a host's replica, which receives the frames sent on this channel.
     Met(String, CopyId, mpsc::UnboundedSender<Bytes>),
     Reported(String, Report),
-    /// Nobody answers on this host any more.
+    /// The connection to this host was lost.
     Left(String),
-    /// So many percent of the files for that copy have arrived.
+    /// Progress of the snapshot transfer to a replica, in percent.
     Filling(CopyId, u8),
-    /// All of them have, or that came to nothing.
+    /// The snapshot transfer to a replica has ended; `true` if it succeeded.
     Filled(CopyId, bool),
-    /// The process is to end.
+    /// The process should exit.
     Stop,
-    /// The server has answered its last command.
+    /// The shard has replied to its last command.
     Drained,
 }
 
-/// What all connections of a copy share.
+/// State shared by all connections of a replica.
 pub(super) struct Links {
     id: CopyId,
     pub(super) seat: Seat,
     access: Access,
     pub(super) files: CopyFiles,
-    /// Each one goes to all who have connected.
+    /// This replica's latest report. Each update is sent on all inbound connections.
     pub(super) report: watch::Sender<Report>,
-    /// Why the last files that were offered have been refused.
+    /// Why the latest snapshot offer was refused, if it was.
     pub(super) no_room: Mutex<Option<String>>,
-    /// Told when another copy has connected: it may be one that was away.
+    /// Notified on each inbound connection, so that a returning peer is redialled at once.
     greeted: Notify,
     events: mpsc::UnboundedSender<Event>,
 }
 
-/// Why a connection is of no more use.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Broken {
     #[error(transparent)]
     Link(#[from] LinkError),
     #[error(transparent)]
     Malformed(#[from] Malformed),
-    #[error("it refuses: {0}")]
+    #[error("refused: {0}")]
     Refused(String),
-    #[error("it does not answer in time")]
+    #[error("timed out")]
     Silent,
     #[error(transparent)]
     Read(#[from] StoreError),
@@ -111,7 +109,7 @@ impl Links {
         let _ = self.events.send(event);
     }
 
-    /// Connects to the copy of a host.
+    /// Connects to a host's replica and performs the handshake.
     pub(super) async fn greet(&self, host: &str, address: &str) -> Result<(Link, CopyId), Broken> {
         let stream =
             timeout(MAX_SILENCE, connect_near(address)).await.map_err(|_| Broken::Silent)?;
@@ -124,7 +122,7 @@ impl Links {
         }
     }
 
-    /// Keeps a connection to the copy of a host.
+    /// Maintains the outbound connection to a host's replica, reconnecting with backoff.
     pub(super) async fn keep(self: Arc<Self>, host: String, address: String) {
         let (mut pause, mut is_told) = (BACKOFF.0, false);
         loop {
@@ -139,9 +137,9 @@ impl Links {
                 }
                 Err(error @ (Broken::Refused(_) | Broken::Malformed(_))) if !is_told => {
                     is_told = true;
-                    tracing::warn!(host, address, %error, "another copy cannot be used");
+                    tracing::warn!(host, address, %error, "handshake with a peer failed");
                 }
-                // A copy that is away for a moment is nothing to tell.
+                // A briefly unreachable replica is not worth logging.
                 Err(_) => {}
             }
             let _ = timeout(pause, self.greeted.notified()).await;
@@ -149,15 +147,15 @@ impl Links {
         }
     }
 
-    /// Hears what other copies say.
+    /// Accepts and serves inbound connections.
     pub(super) async fn listen(self: Arc<Self>, listener: StreamListener) {
-        let mut listener = BoundedListener::new(listener, "copies", MAX_CONNECTIONS);
+        let mut listener = BoundedListener::new(listener, "replication", MAX_CONNECTIONS);
         loop {
             let (stream, slot) = listener.accept().await;
             let (links, mut link) = (Arc::clone(&self), Link::near(stream));
             tokio::spawn(async move {
                 if let Err(error) = links.hear(&mut link).await {
-                    tracing::debug!(%error, "a connection of another copy ended");
+                    tracing::debug!(%error, "inbound connection from a peer closed");
                     link.send(Frame::Refused(error.to_string()).encode());
                 }
                 drop(slot);
@@ -214,7 +212,7 @@ impl Links {
     }
 }
 
-/// The next frame, if it comes in time and is no refusal.
+/// Reads the next frame. A timeout or a refusal is an error.
 pub(super) async fn next(link: &mut Link, within: Duration) -> Result<Frame, Broken> {
     match Frame::decode(timeout(within, link.next()).await.map_err(|_| Broken::Silent)??)? {
         Frame::Refused(why) => Err(Broken::Refused(why)),
@@ -222,15 +220,15 @@ pub(super) async fn next(link: &mut Link, within: Duration) -> Result<Frame, Bro
     }
 }
 
-/// Whether who sends this first may talk to the copy of this seat.
+/// Checks that a connection's first frame is an authorized greeting addressed to this replica.
 fn admit(first: &Frame, seat: &Seat, access: &Access) -> Result<(), &'static str> {
     match first {
         Frame::Greeting(_, token) if !access.admits(token.as_ref().map(Secret::reveal)) => {
-            Err("it asks for another token; give all the same --token-file")
+            Err("wrong token; start all replicas with the same --token-file")
         }
         Frame::Greeting(meant, _) if meant == seat => Ok(()),
-        Frame::Greeting(..) => Err("the copy of another server or host has this address"),
-        _ => Err("a greeting comes first"),
+        Frame::Greeting(..) => Err("this address belongs to another shard or host"),
+        _ => Err("the first frame must be a greeting"),
     }
 }
 
@@ -239,7 +237,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn copies_of_others_are_refused_with_a_reason() {
+    fn invalid_greetings_are_refused_with_a_reason() {
         let token = |text: &str| Some(Secret::new(text.as_bytes()).expect("a token"));
         let access = Access { token: token("t0ken"), ..Access::default() };
         let seat = |group, host: &str| Seat { group, host: host.to_owned() };
@@ -248,8 +246,8 @@ mod tests {
         for (frame, why) in [
             (Frame::Greeting(seat(5, "kv-0"), token("other")), "--token-file"),
             (Frame::Greeting(seat(5, "kv-0"), None), "--token-file"),
-            (Frame::Greeting(seat(6, "kv-0"), token("t0ken")), "another server or host"),
-            (Frame::Greeting(seat(5, "kv-1"), token("t0ken")), "another server or host"),
+            (Frame::Greeting(seat(6, "kv-0"), token("t0ken")), "another shard or host"),
+            (Frame::Greeting(seat(5, "kv-1"), token("t0ken")), "another shard or host"),
             (Frame::Taken, "a greeting"),
         ] {
             let refused = admit(frame).expect_err(why);

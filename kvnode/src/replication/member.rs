@@ -1,8 +1,8 @@
-//! Shell. One copy as it works: it hears others, keeps the time, writes, and applies what is
-//! committed.
+//! Shell. The replica's Raft loop: it receives messages, ticks the clock, appends to the log and
+//! applies committed entries.
 //!
-//! It writes on its own thread. While the disk stands still, so does it: then others go on without
-//! it, as if the whole host had failed.
+//! The loop does its own disk writes. If the disk hangs, the loop hangs too, and the other replicas
+//! continue as if the whole host had failed.
 
 use std::future::poll_fn;
 use std::io;
@@ -29,27 +29,26 @@ use super::wire::{Frame, Report};
 use crate::admin::CopyApi;
 use crate::config::CopiesConfig;
 
-/// Ticks between two looks at the disk, each with a report to the other copies; and two audits.
+/// Intervals of disk maintenance, which also sends a report to the peers, and of audits.
 const REPORT_TICKS: u64 = 5;
 const AUDIT_TICKS: u64 = 100;
-/// A read that outlasts so many ticks hangs. They are not counted while the process stands still.
+/// A read that lasts this many ticks counts as hung. No ticks pass while the process is paused.
 const MAX_READ_TICKS: u32 = 20;
-/// How long the server may take to answer its last commands, and another copy to take over.
 const MAX_DRAIN: Duration = Duration::from_secs(10);
 const MAX_HAND_OVER: Duration = Duration::from_secs(1);
-const AFTER_POWER_CUT: &str = "its machine has lost power; it waits for a leader, or for all other \
-                               copies to compare their logs";
+const AFTER_POWER_CUT: &str = "its machine has lost power; waiting for a leader, or for all other \
+                               replicas to report their logs";
 
-/// What the threads of a process tell each other of its end.
+/// Shutdown signals shared by the threads of the process.
 #[derive(Clone, Default)]
 pub(super) struct Ending {
-    /// The process was asked to end, and is not to begin again.
+    /// Cancelled when the process should exit rather than re-execute itself.
     pub(super) stop: CancellationToken,
-    /// The server is to answer its last commands.
+    /// Cancelled when the shard should drain its connections.
     pub(super) drain: CancellationToken,
 }
 
-/// A process goes through these in order, and leaves some out.
+/// The lifecycle of the process. It may skip states, but never returns to an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Role {
     Following,
@@ -59,7 +58,7 @@ enum Role {
     Ended,
 }
 
-/// See the module.
+/// Drives the Raft state machine with the replica's storage, connections and timers.
 pub(super) struct Member {
     copy: ServerCopy<CopyDisk>,
     role: Role,
@@ -75,7 +74,7 @@ pub(super) struct Member {
     ending: Ending,
     n_ticks: u64,
     reads_hang: bool,
-    /// Since a power cut, until it has caught up with a leader.
+    /// Set after a power loss, until the replica has caught up with a leader.
     may_have_forgotten: bool,
 }
 
@@ -115,18 +114,18 @@ impl Member {
             may_have_forgotten,
         };
         member.apply(&committed)?;
-        // Nobody may take it for a copy without data.
+        // Publish the state before serving it, so the replica is never mistaken for an empty one.
         member.look_after_disk()?;
         member.publish();
         Ok(member)
     }
 
-    /// What the server works with once this copy leads.
+    /// The engine that the shard uses once this replica is the leader.
     pub(super) fn engine(&self) -> Arc<CopiedEngine> {
         Arc::clone(&self.engine)
     }
 
-    /// Works until the process has to end, or to begin anew.
+    /// Runs until the process must exit or re-execute itself.
     pub(super) async fn run(&mut self) -> io::Result<()> {
         let (mut ticks, mut roster) = (interval(TICK), self.api.roster.subscribe());
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -162,7 +161,7 @@ impl Member {
         match event {
             Event::Said(message) => self.receive(message)?,
             Event::Staged(message, files) => {
-                // The library decides on one at a time; the sender of others tries again.
+                // raft-rs handles one snapshot at a time. The sender of any other will retry.
                 if self.copy.log().staged.is_none() {
                     self.copy.log().staged = Some(files);
                     self.receive(message)?;
@@ -178,11 +177,11 @@ impl Member {
             Event::Filled(copy, is_whole) => {
                 self.status.filling.remove(&copy);
                 self.copy.tables_sent(copy, is_whole);
-                // Its tables may be ahead of an audit that it has still to apply.
+                // The snapshot may be ahead of an audit that its receiver has yet to apply.
                 self.copy.log().digest = None;
             }
             Event::Stop => {
-                // Else its successor might hand the leadership straight back.
+                // Report the shutdown, or the next leader might transfer leadership right back.
                 self.links.report.send_modify(|it| it.trouble = Some(Trouble::Stopping));
                 match self.role {
                     Role::Following => self.hand_over(Resignation::Trouble(Trouble::Stopping)),
@@ -225,7 +224,7 @@ impl Member {
             && self.status.different.insert(copy)
         {
             self.api.metrics.differences.inc();
-            tracing::error!(host, index = own.index, "a copy has other records than this one");
+            tracing::error!(host, index = own.index, "audit found that a replica has diverged");
         }
     }
 
@@ -272,13 +271,13 @@ impl Member {
             .trouble)
     }
 
-    /// Resigns, or takes the group a step towards the copies that are wanted.
+    /// Starts a leadership transfer if needed, or else moves towards the desired membership.
     fn lead(&mut self) {
         let Role::Acting { term } = self.role else { return };
         let (now, own) = (since_boot(), self.copy.id());
         let others = self.peers.with_fitness(&self.copy.followers(now));
         match resignation(self.peers.fitness(&self.links.seat.host, self.trouble()), &others) {
-            // The server could not answer its last commands.
+            // Draining could not finish while the disk hangs.
             Some(why @ Resignation::Trouble(Trouble::DiskHangs)) => self.hand_over(why),
             Some(why) => {
                 self.role = Role::Draining { term, why, until: now + MAX_DRAIN };
@@ -286,7 +285,7 @@ impl Member {
             }
             None => {
                 let wanted = self.peers.wanted(own);
-                // It stays until one that is wanted can take over.
+                // The leader remains a member until a desired replica can take over.
                 let known: Vec<_> = wanted.iter().flatten().copied().chain([own]).collect();
                 if wanted.is_empty() || wanted.contains(&None) {
                     self.copy.prepare(&known);
@@ -306,22 +305,22 @@ impl Member {
         };
         let to = self.peers.get(next).map(|met| &met.host);
         if matches!(why, Resignation::Trouble(trouble) if trouble != Trouble::Stopping) {
-            tracing::warn!(to, "this copy hands the leadership over: {why}");
+            tracing::warn!(to, "transferring leadership: {why}");
         } else {
-            tracing::info!(to, "this copy hands the leadership over: {why}");
+            tracing::info!(to, "transferring leadership: {why}");
         }
-        // Before the other copy hears of it.
+        // Revoke the lease before the target can start its election.
         self.engine.lease.renew(None, None);
         self.copy.hand_over(next);
         let empties = why == Resignation::Trouble(Trouble::Unreadable) && is_spare(&others);
         self.role = Role::HandingOver { next, why, empties, until: now + MAX_HAND_OVER };
     }
 
-    /// Renews the lease, and goes on to the next role where that is due.
+    /// Renews the lease and makes any role transition that is due.
     fn advance(&mut self) -> io::Result<()> {
         let (now, leads) = (since_boot(), self.copy.leads());
-        // Until then the successor may need its vote, and its answers: among four voters, of which
-        // this one is about to be removed, a single other may be away.
+        // Until this holds, the new leader may need this replica's vote and acknowledgements: a
+        // group of four voters, as before this one is removed, tolerates only one failure.
         let has_successor =
             || !leads && self.copy.has_caught_up() && self.copy.voters().len() % 2 == 1;
         match self.role {
@@ -334,13 +333,13 @@ impl Member {
             {
                 if !self.ending.stop.is_cancelled() {
                     let why = if term != self.copy.term() {
-                        "the others have held an election"
+                        "another replica has started a higher term"
                     } else if self.copy.members().voters.contains(&self.copy.id()) {
-                        "no other copy answers"
+                        "no quorum is responding"
                     } else {
-                        "it is being removed from its group"
+                        "this replica is being removed from its group"
                     };
-                    tracing::warn!(term, "this copy leads no more: {why}");
+                    tracing::warn!(term, "stepping down: {why}");
                 }
                 self.role = Role::Ended;
             }
@@ -364,38 +363,38 @@ impl Member {
     }
 
     fn begin_empty(&mut self, why: &str) -> io::Result<()> {
-        tracing::warn!("this copy begins without data, and is filled again: {why}");
+        tracing::warn!("wiping this replica to rejoin from a snapshot: {why}");
         self.role = Role::Ended;
         self.copy.log().forget()
     }
 
-    /// Writes until there is nothing more to write.
+    /// Persists and applies the pending Raft state until there is none left.
     async fn write(&mut self) -> io::Result<()> {
         if !self.copy.leads() {
-            // It may be about to vote for another copy.
+            // This replica may be about to vote for another one.
             self.engine.lease.renew(None, None);
         }
         while self.role != Role::Ended
             && let Some((writing, messages)) = self.copy.begin_write()
         {
             if writing.write.tables.is_some() {
-                tracing::info!("this copy begins anew with the files of the leader");
+                tracing::info!("restarting to install the leader's snapshot");
                 self.role = Role::Ended;
                 return writing.write.store(self.copy.log());
             }
             self.send(messages);
             if !writing.write.entries.is_empty() {
-                // The log reaches it, so it needs no files.
+                // The replica is catching up from the log, so it no longer needs a snapshot.
                 *self.links.no_room.lock() = None;
                 if self.copy.leads() {
-                    // The other copies get them now, and write at the same time.
+                    // Send the entries now, so that the followers write them in parallel.
                     let_links_send().await;
                 }
             }
             let (messages, committed) = self.copy.end_write(writing, since_boot())?;
             self.send(messages);
             if !committed.is_empty() && !self.copy.leads() {
-                // The leader waits for the answer, not for the memtable.
+                // Acknowledge first: the leader need not wait for the memtable update.
                 let_links_send().await;
             }
             self.apply(&committed)?;
@@ -422,11 +421,11 @@ impl Member {
                     let (host, address) = (met.host.clone(), met.address.clone());
                     tokio::spawn(Fill { links, engine, api, host, address, message }.run());
                 }
-                // The library sends nothing else there until it knows.
+                // raft-rs pauses replication to this peer until it gets the snapshot's result.
                 (None, MessageType::MsgSnapshot) => {
                     self.links.tell(Event::Filled(message.to, false));
                 }
-                // That it did not arrive shows when the link is read.
+                // A failed send is detected by the task that reads from the link.
                 (Some(met), _) => drop(met.frames.send(Frame::Said(message).encode())),
                 (None, _) => {}
             }
@@ -443,7 +442,7 @@ impl Member {
     }
 }
 
-/// Goes behind the tasks that are ready. Unlike tokio's `yield_now` that takes no system call.
+/// Yields to the tasks that are ready. Unlike tokio's `yield_now`, this causes no system call.
 async fn let_links_send() {
     let mut has_yielded = false;
     poll_fn(|cx| {

@@ -1,4 +1,4 @@
-//! Shell. Work on the directory of a copy whose process does not run.
+//! Shell. Operations on the data directory of a replica that is not running.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -14,11 +14,11 @@ use crate::control;
 use crate::control::STORE_DIR;
 use crate::run_error::RunError;
 
-/// Makes this data directory the only member of a new group, with all that it has: as a server of
-/// one copy, as a copy of another group, or nothing. May be repeated.
+/// Bootstraps a group with this data directory as its only member. The directory may be empty, or
+/// hold an unreplicated store or a replica of another group; its data is preserved. Idempotent.
 ///
 /// # Errors
-/// It belongs to another server, or cannot be opened or written.
+/// The directory belongs to another shard, or cannot be opened or written.
 pub fn found_group(config: &Config, seat: Seat) -> Result<(), RunError> {
     let (lock, dir) = (control::lock(config)?, config.data_dir.join(STORE_DIR));
     match holds(&dir)? {
@@ -27,7 +27,7 @@ pub fn found_group(config: &Config, seat: Seat) -> Result<(), RunError> {
         Holds::EmptyCopy => drop(discard(dir.clone(), seat.group)?),
         Holds::Alone | Holds::Nothing => {}
     }
-    // After that all that the server has is in its store, in the newest format.
+    // Opening the shard moves all of its state into the store, in the newest format.
     let wall = Arc::new(SystemClock::new());
     control::open_parts(config, Arc::clone(&lock), wall, |dir| Store::open(dir, config.store))?;
     Ok(CopyDisk::found(&dir, seat, config.store, &ends_process(&dir))?)
@@ -43,11 +43,11 @@ pub(crate) fn convert_to_unreplicated(config: &Config) -> Result<(), RunError> {
     }
 }
 
-/// Deletes the copy of this group in the data directory. Any other data is renamed instead, to the
-/// path that is given back.
+/// Deletes the data directory's replica of `group`. Any other data is renamed instead of deleted,
+/// and its new path is returned.
 ///
 /// # Errors
-/// It is in use, or the disk fails.
+/// The directory is in use, or an I/O operation fails.
 pub fn discard_copy(config: &Config, group: u64) -> Result<Option<PathBuf>, RunError> {
     let lock = control::lock(config)?;
     let aside = discard(config.data_dir.join(STORE_DIR), group)?;

@@ -1,4 +1,4 @@
-//! Shell. The other copies of a server, as far as this one reaches them.
+//! Shell. Tracks the other replicas of the group: their addresses, connections and latest reports.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 use super::links::Links;
 use super::wire::Report;
 
-/// See the module.
+/// The other replicas, by host. Each has a task that maintains the connection to it.
 pub(super) struct Peers {
     links: Arc<Links>,
     pub(super) roster: Roster,
@@ -25,7 +25,6 @@ struct Peer {
     met: Option<Met>,
 }
 
-/// A copy that answers.
 pub(super) struct Met {
     pub(super) host: String,
     pub(super) address: String,
@@ -39,7 +38,7 @@ impl Peers {
         Self { links, roster: Roster::default(), by_host: BTreeMap::new() }
     }
 
-    /// Connects to the copies of this roster, and to no others.
+    /// Connects to the replicas in this membership, and disconnects from all others.
     pub(super) fn go_by(&mut self, roster: Roster) {
         self.by_host.retain(|host, peer| roster.addresses.get(host) == Some(&peer.address));
         for (host, address) in &roster.addresses {
@@ -61,7 +60,7 @@ impl Peers {
         }
     }
 
-    /// Gives who has reported.
+    /// Records a host's report. Returns the ID of its replica, if that is connected.
     pub(super) fn hear(&mut self, host: &str, report: Report) -> Option<CopyId> {
         let met = self.by_host.get_mut(host)?.met.as_mut()?;
         met.report = Some(report);
@@ -78,8 +77,8 @@ impl Peers {
         self.by_host.values().filter_map(|peer| peer.met.as_ref()).find(|met| met.id == id)
     }
 
-    /// The copies that shall vote. `None` for one that is silent: nobody knows then whether it
-    /// is still the one that it was.
+    /// The IDs of the desired voters. An unreachable host yields `None`, because its replica may
+    /// have been replaced by one with a new ID.
     pub(super) fn wanted(&self, own: CopyId) -> Vec<Option<CopyId>> {
         let id = |host: &String| match *host == self.links.seat.host {
             true => Some(own),
@@ -88,7 +87,7 @@ impl Peers {
         self.roster.wanted.iter().map(id).collect()
     }
 
-    /// What is known of the logs of the others, in a group of these members.
+    /// Builds the guard for voting after a power loss from the other voters' last log entries.
     pub(super) fn logs(&self, own: CopyId, members: ConfState) -> Amnesia {
         let voters = members.voters.into_iter().chain(members.voters_outgoing);
         let met = self.by_host.values().filter_map(|peer| peer.met.as_ref());
@@ -96,14 +95,16 @@ impl Peers {
         Amnesia { voters: voters.filter(|id| *id != own).collect(), logs }
     }
 
-    /// That of the copy on a host. Before any are named as wanted all are, and none is preferred.
+    /// The fitness of a host's replica to lead. Until the desired hosts are known, all hosts count
+    /// as desired and none is preferred.
     pub(super) fn fitness(&self, host: &str, trouble: Option<Trouble>) -> Fitness {
         let wanted = &self.roster.wanted;
         let rank = wanted.iter().position(|it| it == host);
         Fitness { trouble, rank: if wanted.is_empty() { Some(usize::MAX) } else { rank } }
     }
 
-    /// Those of the followers that answer.
+    /// Pairs each follower with its fitness. Omits those that are disconnected or have not
+    /// reported.
     pub(super) fn with_fitness(&self, followers: &[Follower]) -> Vec<(Follower, Fitness)> {
         let known = followers.iter().filter_map(|follower| {
             let met = self.get(follower.id)?;

@@ -1,5 +1,5 @@
-//! Shell. Where the other copies were last, so that a copy finds them after its start while nobody
-//! tells it. Which are wanted is not kept: an old wish must change no group.
+//! Shell. Persists the peers' addresses, so that a restarted replica finds them without the
+//! operator. The desired hosts are not persisted, because a stale list must not change the group.
 
 use std::path::{Path, PathBuf};
 
@@ -9,13 +9,12 @@ use tokio::sync::watch;
 
 const FILE: &str = "addresses.json";
 
-/// Without any addresses where they cannot be read.
+/// Returns the stored addresses, or none if the file cannot be read.
 pub(super) fn load(dir: &Path) -> Roster {
     let json = std::fs::read(dir.join(FILE)).unwrap_or_default();
     Roster { addresses: serde_json::from_slice(&json).unwrap_or_default(), ..Roster::default() }
 }
 
-/// Writes each change.
 pub(super) async fn keep(dir: PathBuf, mut roster: watch::Receiver<Roster>) {
     while roster.changed().await.is_ok() {
         let (dir, addresses) = (dir.clone(), roster.borrow_and_update().addresses.clone());
@@ -26,7 +25,7 @@ pub(super) async fn keep(dir: PathBuf, mut roster: watch::Receiver<Roster>) {
             replace(&dir.join(FILE), &serde_json::to_vec(&addresses)?)
         });
         if let Ok(Err(error)) = written.await {
-            tracing::warn!(%error, "the addresses of the other copies are not kept");
+            tracing::warn!(%error, "cannot persist the addresses of the peers");
         }
     }
 }

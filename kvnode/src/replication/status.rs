@@ -1,4 +1,4 @@
-//! Shell. What a copy tells of itself: to whoever asks, in metrics, and in its log.
+//! Shell. Publishes a replica's state to the admin API, the metrics and the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -11,22 +11,22 @@ use super::peers::Peers;
 use super::storage::CopyDisk;
 use crate::admin::CopyApi;
 
-/// See the module.
+/// The reported state that Raft itself does not track.
 #[derive(Default)]
 pub(super) struct Status {
-    /// Of the files for other copies, the percent that have arrived.
+    /// Progress of the outgoing snapshot transfers, in percent.
     pub(super) filling: BTreeMap<CopyId, u8>,
-    /// Copies in which an audit has found other records.
+    /// Replicas that an audit has found to differ from this one.
     pub(super) different: BTreeSet<CopyId>,
-    /// The term in which a leader told this copy to take over.
+    /// The term in which this replica last received `MsgTimeoutNow`.
     pub(super) called_in: Option<u64>,
-    /// The last leader that was known, with its term.
+    /// The last known leader and its term.
     leader: Option<(CopyId, u64)>,
     leaderless_since_ms: Option<u64>,
 }
 
 impl Status {
-    /// Tells how it stands now, where it `acts` as the server or not.
+    /// Publishes the current state. `is_serving` is whether this replica is running the shard.
     pub(super) fn publish(
         &mut self,
         api: &CopyApi,
@@ -90,13 +90,17 @@ impl Status {
         }
         api.metrics.leader_changes.inc_by(u64::from(former.is_some()));
         if leader != copy.id() {
-            tracing::info!(term, host = peers.get(leader).map(|it| &it.host), "another copy leads");
+            tracing::info!(
+                term,
+                host = peers.get(leader).map(|it| &it.host),
+                "following a new leader"
+            );
         } else if self.called_in == term.checked_sub(1) {
-            tracing::info!(term, "this copy leads, as the leader before has handed over");
+            tracing::info!(term, "became leader through a leadership transfer");
         } else if former.is_some() {
-            tracing::warn!(term, "this copy leads, as the leader before was silent for a second");
+            tracing::warn!(term, "became leader after the previous leader timed out");
         } else {
-            tracing::info!(term, "this copy leads, as it found no leader at its start");
+            tracing::info!(term, "became leader after finding no leader at startup");
         }
     }
 }

@@ -1,8 +1,7 @@
-//! Shell. The store of a server that has several copies: the disk of one of them, and what the
-//! server sees of it where this copy leads.
+//! Shell. A replica's storage: the Raft log and state, and the engine that the leader's shard uses.
 //!
-//! Journals are the common log. A directory of one copy becomes the first of several, which has its
-//! data; others begin empty, and get theirs from the copy that leads.
+//! The engine's WAL serves as the Raft log. A group is bootstrapped from an unreplicated store; the
+//! other replicas start empty and receive a snapshot from the leader.
 
 mod audit;
 mod directory;

@@ -1,9 +1,11 @@
-//! Pure. What the copies of a server say to each other.
+//! Pure. The wire protocol between the replicas of a shard.
 //!
-//! A frame is: length of what follows (4 bytes), kind (1), content. Numbers are big-endian. Whoever
-//! connects greets, and is welcomed or refused. A message of the library has the form of
-//! [`consensus::encode_message`]. Who has welcomed reports how it is, again and again. Files are
-//! offered, and come in pieces: length of the path (1), that, a CRC-32 of the bytes (4), and these.
+//! A frame consists of the length of the rest (4 bytes), the kind (1) and the payload. Integers are
+//! big-endian. The connecting side sends a greeting; the other side either refuses it, or welcomes
+//! it and then sends periodic reports. Raft messages use [`consensus::encode_message`].
+//!
+//! A snapshot is an offer followed by chunks. Each chunk consists of the length of its path (1),
+//! the path, a CRC-32 of the data (4) and the data.
 
 use bytes::{Buf as _, BufMut as _, Bytes};
 use consensus::{CopyId, LastEntry, Message, Trouble};
@@ -23,42 +25,42 @@ const REFUSED: u8 = 66;
 const TAKEN: u8 = 67;
 const REPORT: u8 = 68;
 
-/// Bytes that are no frame.
+/// A frame is invalid or unexpected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("another copy does not follow the protocol; run the same release everywhere")]
+#[error("protocol violation by another replica; run the same release everywhere")]
 pub(super) struct Malformed;
 
-/// How a copy is.
+/// A replica's periodic report of its health and its log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Report {
     pub(super) trouble: Option<Trouble>,
     pub(super) free_bytes: u64,
-    /// Of its last audit.
+    /// The result of the latest audit.
     pub(super) digest: Option<Digest>,
     #[serde(default)]
     pub(super) last: LastEntry,
 }
 
-/// See the module.
+/// One message of the protocol.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Frame {
-    /// Who is meant, and the token, where servers ask for one.
+    /// Identifies the intended receiver, and carries the cluster's token if there is one.
     Greeting(Seat, Option<Secret>),
     Said(Message),
-    /// Files of about so many bytes follow, and then the message that says what they are.
+    /// Announces a snapshot of about this many bytes. Its chunks follow, and then `MsgSnapshot`.
     Offer(u64),
     Piece(Piece),
     Report(Report),
-    /// Who answers.
+    /// Accepts a greeting, with the ID of the accepting replica.
     Welcome(CopyId),
-    /// Why the connection is of no use.
+    /// Ends the connection, with the reason.
     Refused(String),
-    /// The offer, or the next piece, has been taken.
+    /// Acknowledges an offer or a chunk.
     Taken,
 }
 
 impl Frame {
-    /// With its length in front.
+    /// Encodes the frame, including its length prefix.
     pub(super) fn encode(&self) -> Bytes {
         let mut bytes = vec![0; 4];
         match self {
@@ -102,7 +104,7 @@ impl Frame {
         bytes.into()
     }
 
-    /// Reads a frame without its length.
+    /// Decodes a frame whose length prefix has been removed.
     pub(super) fn decode(mut frame: Bytes) -> Result<Self, Malformed> {
         let kind = frame.try_get_u8().map_err(|_| Malformed)?;
         Ok(match kind {
@@ -135,7 +137,7 @@ fn decode_piece(mut bytes: Bytes) -> Option<Piece> {
     (bytes.try_get_u32().ok()? == crc32fast::hash(&bytes)).then_some(Piece { path, bytes })
 }
 
-/// See [`crate::fuzzing`].
+/// Checks that any frame that decodes survives a round trip. Used by [`crate::fuzzing`].
 pub(crate) fn fuzz(frame: Bytes) {
     if let Ok(frame) = Frame::decode(frame) {
         assert_eq!(Frame::decode(frame.encode().slice(4..)), Ok(frame));
@@ -149,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn frames_are_read_as_they_were_written() {
+    fn frames_round_trip() {
         let greeting = Seat { group: 7, host: "kv-0".to_owned() };
         let digest = Some(Digest { index: 9, checksum: 1 });
         let token = Secret::new(b"t0ken").expect("a token");

@@ -1,4 +1,4 @@
-//! Shell. HTTP requests between the processes of ringkv, bounded in time and in what is answered.
+//! Shell. The HTTP client between ringkv's processes, with timeouts and a limit on response size.
 
 use std::time::Duration;
 
@@ -11,23 +11,22 @@ use hyper_util::rt::TokioExecutor;
 
 use super::connector::Connector;
 
-/// The most bytes of an answer.
+/// The maximum size of a response body.
 pub const MAX_ANSWER_BYTES: usize = 64 << 20;
-/// How long an idle connection is kept.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Why a request has no answer. It may have taken effect.
+/// Why a request got no response. The request may still have taken effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum HttpError {
-    /// There was none in time.
-    #[error("no answer within {} ms", .0.as_millis())]
+    /// The response did not arrive within this time.
+    #[error("no response within {} ms", .0.as_millis())]
     Timeout(Duration),
-    /// The server was not reached, or the connection broke.
+    /// The server could not be reached, the connection failed, or the response was invalid.
     #[error("{0}")]
     Unreachable(String),
 }
 
-/// A client of any number of servers; clones share their connections.
+/// An HTTP client for any number of servers. Clones share a connection pool.
 #[derive(Clone, Debug)]
 pub struct HttpClient {
     client: Client<Connector, Full<Bytes>>,
@@ -35,7 +34,7 @@ pub struct HttpClient {
 }
 
 impl HttpClient {
-    /// A client that gives up a connection that takes longer than this to be made.
+    /// Creates a client with this timeout for establishing connections.
     #[must_use]
     pub fn new(connect_timeout: Duration) -> Self {
         let client = Client::builder(TokioExecutor::new())
@@ -44,13 +43,13 @@ impl HttpClient {
         Self { client, authorization: None }
     }
 
-    /// The same client; it sends this Authorization header with every request.
+    /// Makes the client send this `Authorization` header with every request.
     #[must_use]
     pub fn with_authorization(self, authorization: HeaderValue) -> Self {
         Self { authorization: Some(authorization), ..self }
     }
 
-    /// Sends a request with a body of JSON, or none, and reads the whole answer, whatever its
+    /// Sends a request with a JSON or empty body, and reads the whole response, whatever its
     /// status.
     pub async fn send(
         &self,
@@ -80,13 +79,13 @@ impl HttpClient {
     }
 }
 
-/// With the innermost cause: the outer ones say only that there is one.
+/// Reports the innermost cause, because the outer errors carry no detail.
 fn unreachable(mut error: &(dyn std::error::Error + 'static)) -> HttpError {
     while let Some(source) = error.source() {
         error = source;
     }
     if error.downcast_ref::<hyper::Error>().is_some_and(hyper::Error::is_parse) {
-        let cause = "what answers there does not speak HTTP (is it the port for Redis?)";
+        let cause = "the server does not speak HTTP (is this the Redis port?)";
         return HttpError::Unreachable(cause.to_owned());
     }
     HttpError::Unreachable(error.to_string())

@@ -12,10 +12,9 @@ use hyper_util::rt::TokioIo;
 
 use crate::{TcpStream, connect};
 
-/// The port of a URL that names none.
 const DEFAULT_PORT: u16 = 80;
 
-/// Gives up a connection that takes longer than this to open.
+/// Opens connections with the given timeout.
 #[derive(Clone, Debug)]
 pub(super) struct Connector(pub(super) Duration);
 
@@ -41,7 +40,7 @@ impl tower::Service<Uri> for Connector {
     }
 }
 
-/// A connection, as hyper wants it.
+/// Adapts a TCP stream to hyper's traits.
 #[derive(Debug)]
 pub(super) struct HttpStream(TokioIo<TcpStream>);
 

@@ -1,5 +1,5 @@
-//! Shell. Serves HTTP/1.1 so that no client takes more than its share: the number of connections is
-//! bounded, and so is the time that the head of a request, or the next request, may take to come.
+//! Shell. An HTTP/1.1 server that limits the number of connections, and how long a connection may
+//! stay idle or take to send its request headers.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -13,19 +13,19 @@ use shell::open_files::{self, Purpose};
 
 use crate::{BoundedListener, TcpListener};
 
-/// Connections at a time; one more is closed. Enough for pools of clients that keep theirs.
+/// Connections beyond this limit are closed. It leaves room for the clients' connection pools.
 const MAX_CONNECTIONS: usize = 4_096;
-/// How long the head of a request may take from when one is waited for. It is longer than pools
-/// keep a connection, so that none is closed in the moment in which it is used again.
+/// Timeout for request headers, including the idle time before them. It exceeds the clients' idle
+/// timeouts, so that a connection is not closed just as it is being reused.
 const MAX_HEAD_WAIT: Duration = Duration::from_secs(75);
 
-/// Serves until `stop` completes, and then until the requests in flight are answered.
+/// Serves until `stop` completes, then waits for the requests in flight.
 pub async fn serve(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
     serve_some(listener, routes, stop, max_connections(), protocol(MAX_HEAD_WAIT)).await;
 }
 
-/// The same, but a request that has arrived is carried out even if its client closes the
-/// connection without waiting for the response.
+/// Like [`serve`], but executes a request that has arrived even if its client closes the connection
+/// without waiting for the response.
 pub async fn serve_writes(listener: TcpListener, routes: Router, stop: impl Future<Output = ()>) {
     let mut http = protocol(MAX_HEAD_WAIT);
     http.half_close(true);
@@ -60,7 +60,7 @@ async fn serve_some(
         let connection = open.watch(http.serve_connection(TokioIo::new(stream), service));
         tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "an HTTP connection ended");
+                tracing::debug!(%error, "HTTP connection failed");
             }
             drop(slot);
         });
@@ -94,7 +94,7 @@ mod tests {
         (address, drain)
     }
 
-    /// What comes after sending this, until the other side closes.
+    /// Sends the bytes and returns everything received until the server closes the connection.
     async fn exchange(address: SocketAddr, bytes: &[u8]) -> String {
         let mut stream = TcpStream::connect(address).await.expect("a connection");
         stream.write_all(bytes).await.expect("sent");
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_head_that_does_not_come_ends_the_connection() {
+    async fn a_header_timeout_closes_the_connection() {
         let (address, _drain) = start(9, Duration::from_millis(10)).await;
         for head in [&b""[..], b"GET / HTTP/1.1\r\nx-slow: "] {
             let answer = exchange(address, head).await;
@@ -119,7 +119,7 @@ mod tests {
         let mut first = TcpStream::connect(address).await.expect("a connection");
         first.write_all(b"GET / HTTP/1.1\r\nhost: here\r\n\r\n").await.expect("sent");
         let mut byte = [0];
-        first.read_exact(&mut byte).await.expect("an answer");
+        first.read_exact(&mut byte).await.expect("a response");
         assert_eq!(exchange(address, b"").await, "");
         drop(first);
         while !exchange(address, REQUEST).await.ends_with("here\n") {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn it_ends_when_told_to() {
+    async fn the_server_stops_on_request() {
         let (drain, token) = shell::drain::channel();
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let served = serve(listener, Router::new(), token.signaled());

@@ -1,4 +1,4 @@
-//! Pure. The URLs of ringkv's own endpoints. Only this module knows their scheme.
+//! Pure. Builds and parses the URLs of ringkv's endpoints. No other module depends on the scheme.
 
 use std::fmt::Display;
 
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_address_survives_its_url() {
+    fn an_address_round_trips_through_its_url() {
         for address in ["localhost:5000", "[::1]:80"] {
             let url = url_of(address) + "/";
             assert_eq!(address_of(&url).as_deref(), Some(address));

@@ -5,7 +5,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use super::*;
 use crate::{Sharing, listen};
 
-/// More than the buffers of a socket hold.
+/// Larger than a socket's buffers.
 const MUCH: usize = 4 << 20;
 
 fn listener() -> StreamListener {
@@ -13,7 +13,7 @@ fn listener() -> StreamListener {
     StreamListener::from_std(listening).unwrap()
 }
 
-/// One for each way.
+/// Listeners that are reached over TCP, over a Unix socket and in memory, respectively.
 fn listeners() -> [StreamListener; 3] {
     let (far, apart, near) = (StreamListener { unix: None, ..listener() }, listener(), listener());
     lock(&LISTENERS).retain(|address, _| ![far.address, apart.address].contains(address));
@@ -28,7 +28,7 @@ async fn both_ends(listener: &StreamListener) -> (Stream, Stream, SocketAddr) {
 }
 
 #[tokio::test]
-async fn a_connection_takes_the_shortest_way() {
+async fn a_connection_uses_the_cheapest_transport() {
     let [far, apart, near] = listeners();
     let is_unix = matches!(both_ends(&apart).await, (Stream::Unix(..), Stream::Unix(..), _));
     assert_eq!(is_unix, cfg!(target_os = "linux"));
@@ -42,7 +42,7 @@ async fn a_connection_takes_the_shortest_way() {
 }
 
 #[tokio::test]
-async fn nobody_is_there_after_the_end_of_a_listener() {
+async fn connecting_to_a_dropped_listener_fails() {
     let listener = listener();
     let address = listener.address.to_string();
     drop(listener);
@@ -50,7 +50,7 @@ async fn nobody_is_there_after_the_end_of_a_listener() {
 }
 
 #[tokio::test]
-async fn what_does_not_fit_at_once_waits_for_the_reader() {
+async fn a_large_write_waits_for_the_reader() {
     for listener in listeners() {
         let (mut client, mut server, _) = both_ends(&listener).await;
         let sent: Vec<u8> = (0..MUCH).map(|at| (at / 1_000) as u8).collect();

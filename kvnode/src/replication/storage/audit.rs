@@ -1,5 +1,5 @@
-//! Shell. Whether copies have the same records. An entry of the log names a part of the ring, and
-//! each copy takes the checksum of that part when it applies the entry.
+//! Shell. Detects divergence between replicas. An audit entry names a part of the ring, and each
+//! replica computes a checksum of that part when it applies the entry.
 
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
@@ -7,23 +7,24 @@ use engine::{Change, Engine, Table, encode_changes};
 use serde::{Deserialize, Serialize};
 use store::StoreError;
 
-/// In [`Table::Meta`], in entries alone. The value is the upper halves of the first and the last
-/// point, big-endian.
+/// Key in [`Table::Meta`] that marks an audit entry. Never stored in the tables. The value is the
+/// upper halves of the first and last points, big-endian.
 pub(super) const AUDIT_KEY: &[u8] = b"audit";
-/// What a part holds where records are spread evenly, and the most that is read of one: commits
-/// wait meanwhile.
+/// The size of an audited part if records are spread evenly, and the limit on how much of one is
+/// read. Commits are blocked during the scan.
 const PART_BYTES: u64 = 256 << 10;
 const MAX_PART_BYTES: usize = 4 << 20;
 
-/// What a copy has found.
+/// The result of an audit on one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Digest {
-    /// That of the entry.
+    /// The log index of the audit entry.
     pub(crate) index: u64,
     pub(crate) checksum: u32,
 }
 
-/// The entry for the part from `next` on, of a store of so many bytes. Moves `next` behind it.
+/// Encodes an audit of the part that starts at `next`, and advances `next` past that part. The
+/// part's width depends on the size of the store, given in bytes.
 pub(super) fn entry(next: &mut u64, n_bytes: u64) -> Vec<u8> {
     let last = next.saturating_add(u64::MAX / (n_bytes / PART_BYTES + 1));
     let first = std::mem::replace(next, last.wrapping_add(1));
@@ -32,11 +33,11 @@ pub(super) fn entry(next: &mut u64, n_bytes: u64) -> Vec<u8> {
     entry
 }
 
-/// Of the part that an entry names.
+/// Computes the checksum of the part that an audit entry names.
 pub(super) fn checksum(engine: &dyn Engine, part: &[u8]) -> Result<u32, StoreError> {
     let (first, last) = match part.as_chunks() {
         ([first, last], []) if first <= last => (first, u64::from_be_bytes(*last)),
-        _ => return Err(StoreError::Corrupt("an audit names no part of the ring".to_owned())),
+        _ => return Err(StoreError::Corrupt("an audit entry has an invalid range".to_owned())),
     };
     let end = last.checked_add(1).map(u64::to_be_bytes);
     let end = end.as_ref().map_or(Unbounded, |end| Excluded(&end[..]));

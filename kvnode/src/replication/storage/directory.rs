@@ -1,5 +1,4 @@
-//! Shell. The directory of a copy as a whole: whose it is, and how it is replaced or removed so
-//! that a crash leaves no half of it.
+//! Shell. Identifies what a store directory holds, and replaces or removes it crash-safely.
 
 use std::path::{Path, PathBuf};
 use std::{fs, io};
@@ -12,25 +11,25 @@ use store::OpenError;
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
 
-/// Holds files of other copies while they arrive.
+/// Holds a snapshot while it is being received.
 pub(super) const INCOMING_DIR: &str = "incoming";
-/// All of them have, and take the place of the engine's at the next start.
+/// Holds a complete snapshot, which replaces the engine's directory at the next start.
 pub(super) const NEXT_ENGINE_DIR: &str = "engine.next";
 
-/// What the directory of a store holds.
+/// What a store directory holds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Holds {
     /// No store.
     Nothing,
-    /// A copy that is still to be filled.
+    /// A replica that is waiting for its first snapshot.
     EmptyCopy,
-    /// One of several copies.
+    /// A replica with data.
     Copy(Seat),
-    /// The only copy of a server.
+    /// An unreplicated store.
     Alone,
 }
 
-/// Looks, and changes nothing.
+/// Inspects the directory without modifying it.
 pub(crate) fn holds(dir: &Path) -> Result<Holds, OpenError> {
     Ok(match Remembered::load(dir)? {
         Some(Remembered { content: Content::Empty, .. }) => Holds::EmptyCopy,
@@ -40,8 +39,8 @@ pub(crate) fn holds(dir: &Path) -> Result<Holds, OpenError> {
     })
 }
 
-/// Deletes the copy of this group. Other data may be the last of its kind: that is renamed, to the
-/// path that is given back.
+/// Deletes the replica of `group`. Any other data may be irreplaceable, so it is renamed instead,
+/// and its new path is returned.
 pub(crate) fn discard(dir: &Path, group: u64) -> io::Result<Option<PathBuf>> {
     match holds(dir) {
         Ok(Holds::Nothing) => Ok(None),
@@ -61,16 +60,16 @@ pub(super) fn remove(dir: &Path) -> io::Result<()> {
     fs::remove_dir_all(gone)
 }
 
-/// Puts files in their place that have all arrived, and removes others.
+/// Installs a complete snapshot, if there is one, and removes incomplete ones.
 pub(super) fn finish_filling(dir: &Path) -> io::Result<()> {
     if_there(fs::remove_dir_all(dir.join(INCOMING_DIR)))?;
     let (next, engine) = (dir.join(NEXT_ENGINE_DIR), dir.join(ENGINE_DIR));
     if next.try_exists()? {
-        // The new files must not be lost once the old ones are.
+        // The snapshot must be durable before the old files are deleted.
         sync_dir(dir)?;
         if_there(fs::remove_dir_all(&engine))?;
         fs::rename(next, engine)?;
     }
-    // In any case: a process may have died between renaming its vote into place and syncing that.
+    // Always sync: the process may have crashed after renaming its vote into place, before syncing.
     sync_dir(dir)
 }

@@ -1,4 +1,4 @@
-//! Shell. The disk of one of several copies: tables, the log, and what it has to remember.
+//! Shell. Implements Raft storage on the engine's tables and WAL and on `copy.json`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -31,46 +31,44 @@ use super::power_cut;
 use super::remembered::{Content, Remembered};
 use crate::config::Seat;
 
-/// In [`Table::Meta`]: the members of the group.
+/// Key of the group's Raft configuration in [`Table::Meta`].
 const MEMBERS_KEY: &[u8] = b"members";
-/// So many journals stay beside those that are still needed here, for copies that were away.
+/// Older WAL files that are retained for peers that fall behind.
 const N_KEPT_JOURNALS: u64 = 4;
-/// So many may stay for a copy that is being filled; in a large store as many as its data takes.
+/// WAL files retained for a snapshot's receiver. A larger store retains up to its own size.
 const N_HELD_JOURNALS: u64 = 64;
-/// Between two attempts to write on a volume that is full.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
-/// Bytes of entries that are applied at once.
 const MAX_APPLIED_BYTES: u64 = 16 << 20;
 
-/// See the module.
+/// The durable state of one replica: its Raft log, its term and vote, and the applied data.
 pub(crate) struct CopyDisk {
     engine: Arc<DiskEngine>,
     config: StoreConfig,
     dir: PathBuf,
     remembered: Remembered,
     entries: Entries,
-    /// What tables held at the start, and who belonged to the group then.
+    /// The position and configuration that the tables held at startup.
     in_tables: (Position, ConfState),
-    /// The indexes of the membership changes that the log held beyond them.
+    /// The indexes of the membership changes that were in the log but not the tables at startup.
     membership_changes: Vec<u64>,
-    /// What is applied, and who belongs to the group since.
+    /// The last applied position and the configuration at that position.
     applied: (Position, ConfState),
-    /// From which index on copies need the log that are being filled.
+    /// The snapshot index of each replica that is catching up. Later entries are retained for it.
     held: RefCell<BTreeMap<CopyId, u64>>,
-    /// Files of another copy, for the library to take or leave.
+    /// A received snapshot that raft-rs has yet to accept or reject.
     pub(crate) staged: Option<Staging>,
-    /// What the last audit has found.
+    /// The result of the latest audit.
     pub(crate) digest: Option<Digest>,
-    /// A crash may have left a part of the changes of entries up to this one in tables, so audits
-    /// among them would find too much.
+    /// Audits up to this index are skipped: after a crash, the tables may already hold changes from
+    /// later entries in that range, which would cause false mismatches.
     replays_until: u64,
-    /// Where the next audit begins.
+    /// The upper half of the point at which the next audit starts.
     next_audit: u64,
     barrier: Vec<u8>,
 }
 
 impl CopyDisk {
-    /// Makes the store of a server with one copy the only member of a new group.
+    /// Bootstraps a group with the unreplicated store in `dir` as its only voter.
     pub(crate) fn found(
         dir: &Path,
         seat: Seat,
@@ -82,14 +80,14 @@ impl CopyDisk {
         let members = ConfState { voters: vec![remembered.copy], ..ConfState::default() };
         engine
             .commit(&[members_change(&members)], true)
-            // Before the first term there is nothing, as others see it.
+            // Flush at term 1, because Raft takes term 0 to mean an empty log.
             .and_then(|()| engine.flush(Position { term: 1, ..engine.last_position() }))
             .map_err(to_io)
             .and_then(|()| remembered.store(dir))
             .map_err(|error| OpenError::from_io(dir, error))
     }
 
-    /// Opens the copy that belongs to this seat; where there is none, a new one without data.
+    /// Opens the replica of this group and host, or creates an empty one if there is none.
     pub(crate) fn join(
         dir: &Path,
         seat: &Seat,
@@ -103,17 +101,17 @@ impl CopyDisk {
         match holds(dir)? {
             Holds::Copy(found) if found == *seat => return Self::open(dir, config, on_failure),
             Holds::Copy(found) if found.group == seat.group => {
-                return misplaced(&format!("the copy of host {}", found.host));
+                return misplaced(&format!("the replica of host {}", found.host));
             }
             Holds::Copy(_) => {
-                return misplaced("a copy of another cluster, server or former group");
+                return misplaced("a replica of another cluster, shard or former group");
             }
-            Holds::Alone => return misplaced("a store that is none of this server's copies"),
+            Holds::Alone => return misplaced("an unreplicated store"),
             Holds::EmptyCopy => {
                 if planted::is(Bug::EmptiedCopyKeepsName) {
                     id = Remembered::load(dir)?.map_or(id, |former| former.copy);
                 }
-                // Whoever it was may have confirmed what is not there any more.
+                // The previous replica may have acknowledged entries that are now lost.
                 directory::remove(dir).map_err(io_error)?;
             }
             Holds::Nothing => {}
@@ -123,14 +121,15 @@ impl CopyDisk {
         Self::open(dir, config, on_failure)
     }
 
-    /// Opens the copy in this directory, whichever it is.
+    /// Opens the replica in `dir`, regardless of its group and host.
     pub(crate) fn open(
         dir: &Path,
         config: StoreConfig,
         on_failure: &OnFailure,
     ) -> Result<Self, OpenError> {
         let remembered = Remembered::load(dir)?;
-        let remembered = remembered.ok_or_else(|| OpenError::damaged(dir, "it holds no copy"))?;
+        let remembered =
+            remembered.ok_or_else(|| OpenError::damaged(dir, "it holds no replica"))?;
         directory::finish_filling(dir).map_err(|error| OpenError::from_io(dir, error))?;
         let (found, engine_dir) = (format::prepare(dir, Use::Copied)?, dir.join(ENGINE_DIR));
         require_tables(&engine_dir, found.tables)?;
@@ -168,8 +167,8 @@ impl CopyDisk {
         self.remembered.copy
     }
 
-    /// From now on this is the store of a server with one copy, with all that is in the log. It has
-    /// to be opened as such.
+    /// Applies the entire log and converts the directory to an unreplicated store, which the caller
+    /// must then reopen.
     pub(crate) fn become_alone(&mut self) -> io::Result<()> {
         let last = self.entries.last_index();
         while self.applied.0.index < last {
@@ -185,42 +184,42 @@ impl CopyDisk {
         Remembered::remove(&self.dir)
     }
 
-    /// The term and index of the last one in its log.
+    /// The term and index of the last log entry.
     pub(crate) fn last_entry(&self) -> (u64, u64) {
         let index = self.entries.last_index();
         (self.entries.term(index).unwrap_or_default(), index)
     }
 
-    /// Whether it still has to get what other copies have.
+    /// Whether the replica has yet to receive its first snapshot.
     pub(crate) fn is_empty(&self) -> bool {
         self.remembered.content == Content::Empty
     }
 
-    /// From its next start on this is a new copy, which has nothing.
+    /// Marks the replica as empty, so that the next start deletes its data and generates a new ID.
     pub(crate) fn forget(&mut self) -> io::Result<()> {
         self.remembered.content = Content::Empty;
         self.remembered.store(&self.dir)
     }
 
-    /// What the server works with while this copy leads.
+    /// Creates the engine that the shard uses while this replica is the leader.
     pub(crate) fn engine(&self, proposals: UnboundedSender<Proposal>) -> CopiedEngine {
         let (disk, durability) = (Arc::clone(&self.engine), self.config.durability);
         let (lease, reads, free_elsewhere) = Default::default();
         CopiedEngine { disk, durability, proposals, lease, reads, free_elsewhere }
     }
 
-    /// What another copy is filled with, or this one from another.
+    /// Returns a handle for sending and receiving snapshots.
     pub(crate) fn files(&self) -> CopyFiles {
         let (engine, incoming) = (Arc::clone(&self.engine), self.dir.join(INCOMING_DIR));
         CopyFiles { engine, incoming, reserve_bytes: self.config.disk_reserve_bytes }
     }
 
-    /// An entry that has all copies take the checksum of the next part of their records.
+    /// Returns an audit entry, which makes every replica checksum the next part of the ring.
     pub(crate) fn audit(&mut self) -> Vec<u8> {
         audit::entry(&mut self.next_audit, self.engine.n_bytes())
     }
 
-    /// Frees space where the volume is full. Gives its free bytes, and what is wrong with it.
+    /// Reclaims space if the volume is full. Returns the free bytes and any problem with the disk.
     pub(crate) fn maintain(&self) -> Result<(u64, Option<Trouble>), StoreError> {
         let free_bytes = self.engine.free_bytes()?;
         let is_full = free_bytes < self.config.disk_reserve_bytes + self.engine.work_bytes();
@@ -233,25 +232,25 @@ impl CopyDisk {
         Ok((free_bytes, trouble.or(is_full.then_some(Trouble::DiskFull))))
     }
 
-    /// Whether a power cut may have taken entries that this copy has confirmed.
+    /// Whether a power loss may have destroyed entries that this replica acknowledged.
     pub(crate) fn may_have_forgotten(&self) -> io::Result<bool> {
         power_cut::has_happened(&self.dir)
     }
 
-    /// This copy has all that it has confirmed, and goes on to confirm more.
+    /// Syncs the log and records that no acknowledged entry is missing. Under `everysec`, this also
+    /// arms the detection of a later power loss.
     pub(crate) fn vouch(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
         power_cut::expect(&self.dir, self.config.durability)
     }
 
-    /// The same, where it ends.
+    /// Syncs the log and records a clean shutdown.
     pub(crate) fn close(&self) -> io::Result<()> {
         self.engine.sync().map_err(to_io)?;
         power_cut::expect(&self.dir, Durability::Always)
     }
 
-    /// Makes the changes of entries that are committed. Where the group has others `members` after
-    /// all of them, those.
+    /// Applies committed entries. If they change the configuration, `members` is the final one.
     pub(crate) fn apply(
         &mut self,
         committed: &[Entry],
@@ -262,7 +261,7 @@ impl CopyDisk {
         for entry in committed.iter().filter(|it| it.entry_type == EntryType::EntryNormal) {
             if !entry.data.is_empty() && *entry.data != self.barrier {
                 let made = decode_changes(entry.data.clone());
-                let unknown = || StoreError::Corrupt("an entry of the log has no changes".into());
+                let unknown = || StoreError::Corrupt("a log entry cannot be decoded".into());
                 let made = made.ok_or_else(unknown)?;
                 match &made[..] {
                     [Change::Put(Table::Meta, key, part)] if key == AUDIT_KEY => {
@@ -280,7 +279,7 @@ impl CopyDisk {
         Ok(())
     }
 
-    /// For the audit at this index, once the changes `before` it are made.
+    /// Applies the changes that precede the audit at `index`, then computes its checksum.
     fn take_digest(
         &mut self,
         index: u64,
@@ -288,17 +287,17 @@ impl CopyDisk {
         before: &mut Vec<Change>,
     ) -> Result<(), StoreError> {
         if index > self.replays_until {
-            // The position moves with the last entry, together with the members.
+            // The position advances only with the last entry, atomically with the configuration.
             self.engine.apply(&std::mem::take(before), self.applied.0)?;
-            // What cannot be read is on record.
+            // The engine has already recorded any read failure.
             let checksum = audit::checksum(&*self.engine, part).ok();
             self.digest = checksum.map(|checksum| Digest { index, checksum });
         }
         Ok(())
     }
 
-    /// Lets go of what nobody needs any more of the log. Copies that got files need what came after
-    /// these, as long as they `lag`.
+    /// Discards the WAL files that are no longer needed. Entries after a snapshot are retained for
+    /// as long as its receiver is among the lagging replicas.
     pub(crate) fn let_go(&mut self, lag: &[CopyId]) -> Result<(), StoreError> {
         let in_tables =
             self.engine.in_tables().map_err(|it| StoreError::Corrupt(it.to_string()))?;
@@ -322,10 +321,10 @@ impl CopyDisk {
         let mut is_told = false;
         let place = loop {
             match self.engine.log_entry(position, &body, syncs) {
-                // Meanwhile this copy is silent, and others go on without it.
+                // This blocks the Raft loop, so the other replicas continue without this one.
                 Err(StoreError::Io(error)) if is_no_space(&error) => {
                     if !std::mem::replace(&mut is_told, true) {
-                        tracing::warn!(%error, "no space for the log; this copy waits");
+                        tracing::warn!(%error, "no space for the Raft log; retrying");
                     }
                     std::thread::sleep(NO_SPACE_RETRY);
                 }
@@ -389,10 +388,10 @@ impl Log for CopyDisk {
         self.engine.sync().map_err(to_io)
     }
 
-    /// The staged files take the place of tables and log at the next start. They say themselves up
-    /// to which entry they are complete.
+    /// The staged files replace the tables and the log at the next start. They record their own
+    /// last applied position, so the snapshot's metadata is not needed.
     fn install(&mut self, _: &Snapshot) -> io::Result<()> {
-        let staged = self.staged.take().ok_or_else(|| io::Error::other("no files have come"))?;
+        let staged = self.staged.take().ok_or_else(|| io::Error::other("no snapshot is staged"))?;
         staged.keep_as(&self.dir.join(NEXT_ENGINE_DIR))?;
         sync_dir(&self.dir)?;
         self.remembered.content = Content::Whole;
@@ -425,7 +424,7 @@ impl Storage for CopyDisk {
                     let place = self.entries.place(index);
                     let (term, place) = place.ok_or(RaftError::Store(StorageError::Compacted))?;
                     let body = self.engine.read_entry(place).map_err(|error| {
-                        // The library panics at any other error. Another copy gets files instead.
+                        // raft-rs panics on any other error. The peer gets a snapshot instead.
                         if !context.can_async() {
                             fatal(&error);
                         }
@@ -458,7 +457,7 @@ impl Storage for CopyDisk {
         Ok(self.entries.last_index())
     }
 
-    /// What is applied now. How the other copy gets it is up to the host.
+    /// Returns only the metadata of the applied state. The files are transferred separately.
     fn snapshot(&self, index: u64, to: u64) -> RaftResult<Snapshot> {
         let (position, members) = (self.applied.0, &self.applied.1);
         if position.index < index {

@@ -1,36 +1,38 @@
-//! Pure. Which entries of the log a copy has, and where. The newest are in memory as well.
+//! Pure. An index of the Raft log's entries in the WAL, with a cache of the newest entries.
 
 use std::collections::{BTreeSet, VecDeque};
 
 use consensus::{Entry, EntryType};
 use engine::{Change, Place, Position, Table, decode_changes, encode_changes};
 
-/// Entries of so many bytes are kept in memory, for copies that are almost up to date.
+/// Size of the entry cache, which serves followers that are nearly up to date.
 const MAX_RECENT_BYTES: usize = 4 << 20;
-/// In [`Table::Meta`], in entries alone: a change of the members, as the library needs it.
+/// Key in [`Table::Meta`] that marks an entry as a membership change. Never stored in the tables.
 const CHANGE_KEY: &[u8] = b"change of members";
-/// In [`Table::Meta`], in entries alone: all up to such an entry has to be on disk.
+/// Key in [`Table::Meta`] that marks a barrier, which forces a log sync. Never stored in the
+/// tables.
 const BARRIER_KEY: &[u8] = b"barrier";
 
-/// See the module.
+/// The contiguous range of entries that the log holds.
 #[derive(Debug)]
 pub(super) struct Entries {
-    /// The entry before the first one.
+    /// The position that precedes the first entry.
     before: Position,
-    /// The term of each, and where it is.
+    /// The term and WAL location of each entry.
     places: VecDeque<(u64, Place)>,
-    /// The last of them.
+    /// The cached suffix of the log.
     recent: VecDeque<Entry>,
     n_recent_bytes: usize,
 }
 
 impl Entries {
-    /// None yet: the next one follows on this.
+    /// An empty log that continues after this position.
     pub(super) const fn after(before: Position) -> Self {
         Self { before, places: VecDeque::new(), recent: VecDeque::new(), n_recent_bytes: 0 }
     }
 
-    /// What journals hold, in the order of writing. All that tables do not hold is there.
+    /// Rebuilds the index from the WAL's entries, in write order. They must include every entry
+    /// that the tables lack.
     pub(super) fn recovered(in_tables: Position, written: Vec<(Position, Place)>) -> Self {
         let mut entries = Self::after(in_tables);
         for (position, place) in written {
@@ -60,7 +62,7 @@ impl Entries {
         self.before.index + self.places.len() as u64
     }
 
-    /// That of an entry, or of the one before the first.
+    /// The term of an entry. Also known for the index that precedes the first entry.
     pub(super) fn term(&self, index: u64) -> Option<u64> {
         if index == self.before.index {
             return Some(self.before.term);
@@ -68,29 +70,27 @@ impl Entries {
         self.place(index).map(|(term, _)| term)
     }
 
-    /// The term of an entry, and where it is.
+    /// The term and WAL location of an entry.
     pub(super) fn place(&self, index: u64) -> Option<(u64, Place)> {
         let place = usize::try_from(index.checked_sub(self.first_index())?).ok()?;
         self.places.get(place).copied()
     }
 
-    /// The indexes of those of these entries that come `after` an index and were not replaced, in
-    /// ascending order.
+    /// The indexes, ascending, of the given entries that follow `after` and were not overwritten.
     pub(super) fn still_there(&self, written: Vec<Position>, after: u64) -> Vec<u64> {
         let is_there = |it: &Position| it.index > after && self.term(it.index) == Some(it.term);
-        // An entry that was replaced can be written again by a later leader.
+        // A later leader can write an overwritten entry again, so there may be duplicates.
         let indexes: BTreeSet<_> =
             written.into_iter().filter(is_there).map(|it| it.index).collect();
         indexes.into_iter().collect()
     }
 
-    /// An entry that is in memory.
     pub(super) fn recent(&self, index: u64) -> Option<&Entry> {
         let first = self.recent.front()?.index;
         self.recent.get(usize::try_from(index.checked_sub(first)?).ok()?)
     }
 
-    /// Takes an entry in the place of those from its index on.
+    /// Appends an entry, replacing all entries at or after its index.
     pub(super) fn push(&mut self, entry: Entry, place: Place) {
         self.truncate(entry.index);
         self.places.push_back((entry.term, place));
@@ -111,7 +111,7 @@ impl Entries {
         }
     }
 
-    /// Forgets what lies in journals before this one.
+    /// Drops the entries that are in WAL files older than the given one.
     pub(super) fn forget_before(&mut self, journal: u64) {
         while let Some((term, place)) = self.places.front().copied()
             && place.journal < journal
@@ -129,14 +129,14 @@ fn n_bytes(entry: &Entry) -> usize {
     size_of::<Entry>() + entry.data.len()
 }
 
-/// An entry without changes; see [`BARRIER_KEY`].
+/// Encodes a barrier entry, which changes no data. See [`BARRIER_KEY`].
 pub(super) fn barrier() -> Vec<u8> {
     let mut entry = Vec::new();
     encode_changes(&[Change::Remove(Table::Meta, BARRIER_KEY.into())], &mut entry);
     entry
 }
 
-/// What the frame of an entry holds.
+/// Encodes an entry as the body of a WAL frame.
 pub(super) fn body_of(entry: &Entry) -> bytes::Bytes {
     if entry.get_entry_type() == EntryType::EntryNormal {
         return entry.data.clone();
@@ -147,12 +147,12 @@ pub(super) fn body_of(entry: &Entry) -> bytes::Bytes {
     body.into()
 }
 
-/// Whether a frame with these changes is that of a membership change.
+/// Whether a WAL frame with these changes holds a membership change.
 pub(super) fn is_membership_change(changes: &[Change]) -> bool {
     matches!(changes, [Change::Put(Table::Meta, key, _)] if key == CHANGE_KEY)
 }
 
-/// The entry whose frame holds this.
+/// Decodes an entry from the body of its WAL frame.
 pub(super) fn entry_of(position: Position, body: bytes::Bytes) -> Entry {
     let Position { index, term } = position;
     let mut entry = Entry { index, term, ..Entry::default() };
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn later_entries_take_the_place_of_earlier_ones() {
+    fn recovery_lets_later_entries_overwrite_earlier_ones() {
         let tables = Position { index: 4, term: 1 };
         let recovered =
             |positions: &[(u64, u64)]| terms(&Entries::recovered(tables, written(positions)));
@@ -197,18 +197,18 @@ mod tests {
             recovered(&[(5, 1), (6, 1), (6, 2)]),
             [(4, Some(1)), (5, Some(1)), (6, Some(2))]
         );
-        // The first one is left of a journal that is gone.
+        // The term before the first entry is unknown, so that entry only supplies its own term.
         assert_eq!(
             recovered(&[(3, 1), (4, 1), (5, 2)]),
             [(3, Some(1)), (4, Some(1)), (5, Some(2))]
         );
         assert_eq!(recovered(&[(1, 1), (2, 1)]), [(4, Some(1))]);
-        // The oldest journal begins among entries that gave way later.
+        // The oldest WAL file starts with entries that were later overwritten.
         assert_eq!(recovered(&[(7, 1), (8, 1), (5, 3)]), [(4, Some(1)), (5, Some(3))]);
     }
 
     #[test]
-    fn what_is_forgotten_leaves_its_term() {
+    fn compaction_keeps_the_term_of_the_last_dropped_entry() {
         let mut entries = Entries::after(Position::default());
         for index in 1..=4 {
             let entry = Entry { index, term: index, ..Entry::default() };
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_read_as_they_were_written() {
+    fn entries_round_trip() {
         let mut change = Entry { index: 2, term: 1, ..Entry::default() };
         change.set_entry_type(EntryType::EntryConfChangeV2);
         change.context = b"members".to_vec().into();

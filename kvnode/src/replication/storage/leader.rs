@@ -1,5 +1,5 @@
-//! Shell. What a server sees of the copy that leads: reads find what is committed, and a commit is
-//! done when the other copies have agreed.
+//! Shell. The storage engine as the leader's shard sees it: reads return committed data, and a
+//! commit completes once a quorum has stored it.
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -17,21 +17,21 @@ use tokio::sync::mpsc::UnboundedSender;
 use super::entries::barrier;
 use super::read_watch::ReadWatch;
 
-/// An entry for the common log.
+/// An entry to propose to the Raft group.
 pub(crate) struct Proposal {
     pub(crate) entry: Vec<u8>,
-    /// Called when it is committed and applied here.
+    /// Called once the entry is committed and applied on this replica.
     pub(crate) done: OnCommit,
 }
 
-/// See the module.
+/// An [`Engine`] that reads from the local disk and writes through Raft.
 pub(crate) struct CopiedEngine {
     pub(super) disk: Arc<DiskEngine>,
     pub(super) durability: Durability,
     pub(super) proposals: UnboundedSender<Proposal>,
     pub(crate) lease: Arc<Lease>,
     pub(crate) reads: ReadWatch,
-    /// The free bytes of the other copies that answer.
+    /// The free bytes that the other connected voters have reported.
     pub(crate) free_elsewhere: Mutex<Vec<u64>>,
 }
 
@@ -44,7 +44,7 @@ impl CopiedEngine {
     }
 }
 
-/// Blocks until what is begun here is done.
+/// Starts a commit and blocks until its callback has run.
 fn wait_for(begin: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<(), StoreError> {
     let (done, is_done) = sync_channel(1);
     begin(Box::new(move || done.send(()).unwrap_or_default()))?;
@@ -52,7 +52,7 @@ fn wait_for(begin: impl FnOnce(OnCommit) -> Result<(), StoreError>) -> Result<()
 }
 
 fn ended() -> StoreError {
-    StoreError::Stopped("this copy of the server has ended".to_owned())
+    StoreError::Stopped("the replica has stopped".to_owned())
 }
 
 impl Engine for CopiedEngine {
@@ -82,7 +82,7 @@ impl Engine for CopiedEngine {
 
     fn sync(&self) -> Result<(), StoreError> {
         match self.durability {
-            // Each commit was.
+            // Every commit has already been synced.
             Durability::Always => Ok(()),
             Durability::EverySec => wait_for(|done| self.propose(barrier(), done)),
         }
@@ -100,7 +100,8 @@ impl Engine for CopiedEngine {
         self.disk.work_bytes()
     }
 
-    /// What a majority has: one full disk refuses no write, and two do before they stop the group.
+    /// The space available on a quorum. One full disk of three therefore rejects no writes, while
+    /// two reject them before they can stall the group.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         let mut all = self.free_elsewhere.lock().clone();
         all.push(self.disk.free_bytes()?);

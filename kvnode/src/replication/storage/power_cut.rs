@@ -1,5 +1,5 @@
-//! Shell. Whether a copy may have lost entries that it has confirmed. While it confirms what is not
-//! synced, a file names the start of the machine whose memory holds that.
+//! Shell. Detects a power loss that may have destroyed acknowledged entries. While a replica
+//! acknowledges entries without syncing them, a marker file holds the kernel's boot ID.
 
 use std::path::Path;
 use std::{fs, io};
@@ -8,15 +8,15 @@ use engine::durable_file::{if_there, replace};
 use store::Durability;
 
 const FILE: &str = "UNSYNCED";
-/// Differs after each start of a machine. Where the system lacks it, a power cut goes unnoticed.
+/// Changes on every boot. On a system without it, a power loss goes undetected.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
-/// Whether the copy last ran under another start of a machine, and did not end in order.
+/// Whether the replica last ran before the current boot and did not shut down cleanly.
 pub(super) fn has_happened(dir: &Path) -> io::Result<bool> {
     Ok(noted(dir)?.is_some_and(|noted| noted != boot_id()))
 }
 
-/// Notes how the log is written from now on. What it holds has to be on disk.
+/// Writes or removes the marker to match the durability from now on. The log must be synced.
 pub(super) fn expect(dir: &Path, durability: Durability) -> io::Result<()> {
     match durability {
         Durability::Always => if_there(fs::remove_file(dir.join(FILE))).map(drop),

@@ -1,9 +1,9 @@
-//! Pure. Finds a read that does not end, among many that do, without a clock in their way.
+//! Pure. Detects a hung read among many concurrent ones, without a clock on the read path.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
-/// Reads are counted in two generations. A new one begins when the older one has ended.
+/// Counts reads in two generations. A new one starts once all reads of the older one have finished.
 #[derive(Debug, Default)]
 pub(crate) struct ReadWatch {
     is_odd: AtomicBool,
@@ -21,12 +21,13 @@ impl ReadWatch {
         found
     }
 
-    /// How many there have been.
+    /// The number of reads started so far.
     pub(crate) fn count(&self) -> u64 {
         self.n_begun.iter().map(|begun| begun.load(Relaxed)).sum()
     }
 
-    /// How many earlier looks the oldest read has outlasted, at least. For one thread alone.
+    /// A lower bound on how many earlier polls the oldest read has outlasted. Only one thread may
+    /// call this.
     pub(crate) fn look(&self) -> u32 {
         let older = usize::from(!self.is_odd.load(Relaxed));
         if self.n_ended[older].load(Relaxed) < self.n_begun[older].load(Relaxed) {
@@ -43,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_long_read_is_told_from_many_short_ones() {
+    fn one_long_read_is_distinguished_from_many_short_ones() {
         let watch = ReadWatch::default();
         let short_ones = || [(); 4].map(|()| watch.during(|| watch.look()));
         assert_eq!(short_ones(), [0; 4]);

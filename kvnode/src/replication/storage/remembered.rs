@@ -1,5 +1,4 @@
-//! Shell. What a copy has to remember beside its log, in a file of its own: who it is, and for whom
-//! it has voted.
+//! Shell. `copy.json`, which stores a replica's identity and its Raft hard state.
 
 use std::path::Path;
 
@@ -14,7 +13,7 @@ use crate::config::Seat;
 const FILE: &str = "copy.json";
 const FORMAT: u32 = 1;
 
-/// See the module.
+/// The contents of `copy.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Remembered {
     format: u32,
@@ -23,36 +22,34 @@ pub(super) struct Remembered {
     pub(super) seat: Seat,
     pub(super) content: Content,
     pub(super) term: u64,
-    /// 0 is nobody.
+    /// The replica voted for in `term`, or 0 for none.
     pub(super) vote: CopyId,
     /// The membership changes up to this index are committed.
     pub(super) committed: u64,
 }
 
-/// What the store beside it is worth.
+/// Whether the replica's store holds valid data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum Content {
-    /// Nothing: it has to get what another copy has.
+    /// The store is not valid until the replica has received a snapshot.
     Empty,
-    /// What is committed, as far as it has come here.
+    /// The store holds a prefix of the committed log.
     Whole,
 }
 
 impl Seat {
-    /// For a new copy there.
     pub(super) fn draw_id(&self) -> CopyId {
         consensus::copy_id(crc32fast::hash(self.host.as_bytes()), OsRng.next_u64() as u32)
     }
 }
 
 impl Remembered {
-    /// A new copy.
     pub(super) const fn new(copy: CopyId, seat: Seat, content: Content) -> Self {
         Self { format: FORMAT, copy, seat, content, term: 1, vote: 0, committed: 0 }
     }
 
-    /// What is in this directory; `None` where it never had one of several copies.
+    /// Reads the file. Returns `None` if the directory does not hold a replica.
     pub(super) fn load(dir: &Path) -> Result<Option<Self>, OpenError> {
         let path = dir.join(FILE);
         let json = if_there(std::fs::read(&path)).map_err(|it| OpenError::from_io(&path, it))?;
@@ -63,17 +60,17 @@ impl Remembered {
             Some(Self { format: found, .. }) => {
                 Err(OpenError::Newer { path, found, supported: FORMAT })
             }
-            None => Err(OpenError::damaged(path, "it is not as it was written")),
+            None => Err(OpenError::damaged(path, "its content or checksum is invalid")),
         }
     }
 
-    /// Forgets it.
+    /// Deletes the file durably.
     pub(super) fn remove(dir: &Path) -> std::io::Result<()> {
         if_there(std::fs::remove_file(dir.join(FILE)))?;
         sync_dir(dir)
     }
 
-    /// Keeps it, in the place of what was there. On disk after this.
+    /// Replaces the file atomically and durably.
     pub(super) fn store(&self, dir: &Path) -> std::io::Result<()> {
         replace(&dir.join(FILE), ring::seal(&serde_json::to_string_pretty(self)?).as_bytes())
     }

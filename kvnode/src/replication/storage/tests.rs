@@ -1,4 +1,4 @@
-//! The disk of a copy, driven by the library as in a group of one.
+//! Tests of a replica's storage, driven directly or by raft-rs in a single-voter group.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -44,13 +44,13 @@ fn join(dir: &Path) -> CopyDisk {
     CopyDisk::join(dir, &seat(1, "b"), SMALL, &on_failure()).unwrap()
 }
 
-/// Makes a store the first copy of a group.
+/// Bootstraps a group from the store in `dir` and opens its replica.
 fn found(dir: &Path) -> CopyDisk {
     CopyDisk::found(dir, seat(1, "a"), SMALL, &on_failure()).unwrap();
     open(dir)
 }
 
-/// A group of one copy with one record.
+/// Creates a single-voter group that holds one record.
 fn alone(dir: &Path) {
     Store::open(dir, SMALL).unwrap().commit(&[put(0)]).unwrap();
     found(dir);
@@ -63,7 +63,7 @@ fn entry_of(op: &Op) -> Vec<u8> {
     entry
 }
 
-/// Brings the files of one copy to another.
+/// Transfers a snapshot into the receiver's staging directory.
 fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
     let (mut checkpoint, mut staging) = (from.files().checkpoint()?, to.files().stage(0)?);
     while let Some(piece) = from.files().read(&mut checkpoint)? {
@@ -74,7 +74,7 @@ fn stage(from: &CopyDisk, to: &mut CopyDisk) -> Result<(), StoreError> {
     Ok(())
 }
 
-/// Fills the copy in this directory, and opens it again.
+/// Installs a snapshot on the replica in `dir`, and reopens it.
 fn fill(from: &CopyDisk, dir: &Path) -> CopyDisk {
     let mut to = join(dir);
     stage(from, &mut to).unwrap();
@@ -94,20 +94,20 @@ fn all(store: &Store) -> Model {
     entries.map(|(key, record)| (key, Record::decode(record).unwrap())).collect()
 }
 
-/// What the server would see of it.
+/// The records that the shard would see on this replica.
 fn content(disk: &CopyDisk) -> Model {
     let engine = disk.engine(tokio::sync::mpsc::unbounded_channel().0);
     all(&Store::without_thread(Arc::new(engine), SMALL))
 }
 
-/// A group of this copy alone.
+/// A single-voter group.
 struct Group {
     copy: ServerCopy<CopyDisk>,
     now: Duration,
 }
 
 impl Group {
-    /// Starts it, and waits until it leads and has applied all that is committed.
+    /// Starts the replica and runs it until it is the leader and has applied its log.
     fn start(dir: &Path) -> Self {
         let disk = open(dir);
         let (mut copy, committed) = ServerCopy::start(disk.id(), disk, Duration::ZERO).unwrap();
@@ -137,7 +137,7 @@ impl Group {
 }
 
 #[test]
-fn a_server_of_one_copy_becomes_the_first_of_several() {
+fn an_unreplicated_store_bootstraps_a_group() {
     let dir = tempfile::tempdir().unwrap();
     assert_eq!(holds(dir.path()).unwrap(), Holds::Nothing);
     Store::open(dir.path(), SMALL).unwrap().commit(&[put(0)]).unwrap();
@@ -150,7 +150,7 @@ fn a_server_of_one_copy_becomes_the_first_of_several() {
 }
 
 #[test]
-fn what_is_committed_is_there_after_each_start() {
+fn committed_entries_survive_restarts() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let (mut n_records, mut first_index) = (1, 0);
@@ -166,11 +166,11 @@ fn what_is_committed_is_there_after_each_start() {
         assert!(group.copy.log().first_index().unwrap() >= first_index);
         first_index = group.copy.log().first_index().unwrap();
     }
-    assert!(first_index > 300, "old entries are gone: {first_index}");
+    assert!(first_index > 300, "the log should have been compacted: {first_index}");
 }
 
 #[test]
-fn an_empty_journal_between_others_outlives_each_start() {
+fn an_empty_wal_file_between_others_survives_restarts() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let mut group = Group::start(dir.path());
@@ -185,12 +185,12 @@ fn an_empty_journal_between_others_outlives_each_start() {
 }
 
 #[test]
-fn stores_of_former_formats_lose_nothing_as_replicas() {
+fn stores_in_older_formats_lose_nothing_as_replicas() {
     let fixtures = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/store/src/tests/fixtures");
     for fixture in ["format_2", "format_3", "format_4"] {
         let dir = tempfile::tempdir().unwrap();
         copy_directory(&fixtures.join(fixture), dir.path());
-        // Git keeps no empty directory.
+        // Git does not track empty directories.
         if fixture != "format_2" {
             std::fs::create_dir_all(dir.path().join("engine/4/tables")).unwrap();
         }
@@ -200,13 +200,13 @@ fn stores_of_former_formats_lose_nothing_as_replicas() {
     }
 }
 
-/// Keys 0 to 21, in tables and in the log.
+/// The fixture holds keys 0 to 21, partly in the tables and partly in the log.
 #[test]
-fn a_copy_of_format_8_opens_whole() {
+fn a_replica_in_format_8_opens_with_all_its_data() {
     let dir = tempfile::tempdir().unwrap();
     let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/src/replication/storage/fixtures/format_8");
     copy_directory(Path::new(fixture), dir.path());
-    // Git keeps no empty directory.
+    // Git does not track empty directories.
     for tree in ["2", "4"] {
         std::fs::create_dir_all(dir.path().join("engine").join(tree).join("tables")).unwrap();
     }
@@ -221,7 +221,7 @@ fn a_copy_of_format_8_opens_whole() {
 }
 
 #[test]
-fn entries_give_way_to_those_of_a_later_leader() {
+fn a_later_leader_overwrites_uncommitted_entries() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let mut disk = open(dir.path());
@@ -233,7 +233,7 @@ fn entries_give_way_to_those_of_a_later_leader() {
         assert_eq!(disk.last_index().unwrap(), before + 2);
         let terms = [0, 1, 2].map(|place| disk.term(before + place).unwrap());
         assert_eq!(terms, [1, 2, 3]);
-        // Whether they count is for others to say.
+        // The appended entries do not count as committed, even after a restart.
         assert_eq!(disk.initial_state().unwrap().hard_state.commit, before);
         assert_eq!(disk.snapshot(0, 7).unwrap().get_metadata().index, before);
         let context = consensus::GetEntriesContext::empty(false);
@@ -248,7 +248,7 @@ fn entries_give_way_to_those_of_a_later_leader() {
 }
 
 #[test]
-fn a_commit_index_that_was_stored_before_its_entries_does_no_harm() {
+fn a_commit_index_stored_before_its_entries_is_harmless() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
     let leader = open(dir.path());
@@ -280,7 +280,7 @@ fn a_commit_index_that_was_stored_before_its_entries_does_no_harm() {
 }
 
 #[test]
-fn a_start_finds_the_membership_changes_that_are_still_in_the_log() {
+fn startup_finds_the_membership_changes_that_remain_in_the_log() {
     use EntryType::{EntryConfChangeV2 as Members, EntryNormal as Normal};
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
@@ -305,7 +305,7 @@ fn a_start_finds_the_membership_changes_that_are_still_in_the_log() {
 }
 
 #[test]
-fn tables_hold_nothing_that_is_not_committed() {
+fn tables_hold_no_uncommitted_entries() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let mut disk = open(dir.path());
@@ -318,7 +318,7 @@ fn tables_hold_nothing_that_is_not_committed() {
 }
 
 #[test]
-fn a_copy_is_filled_whole_or_stays_as_it_was() {
+fn a_snapshot_is_installed_completely_or_not_at_all() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
     let (mut group, mut ids) = (Group::start(dir.path()), Vec::new());
@@ -343,13 +343,13 @@ fn a_copy_is_filled_whole_or_stays_as_it_was() {
         );
         ids.push(disk.id());
     }
-    assert!(ids[0] != ids[1], "without data it is another copy at each start");
+    assert!(ids[0] != ids[1], "an empty replica gets a new ID at each start");
     assert_eq!(ids[1], ids[3]);
     assert!(join(other.path()).files().stage(u64::MAX).is_err());
 }
 
 #[test]
-fn damage_does_not_spread_to_a_new_copy() {
+fn corruption_does_not_spread_through_a_snapshot() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
     let disk = open(dir.path());
@@ -364,7 +364,7 @@ fn damage_does_not_spread_to_a_new_copy() {
 }
 
 #[test]
-fn entries_that_cannot_be_read_count_as_gone_for_other_copies() {
+fn unreadable_entries_are_reported_as_compacted() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     Group::start(dir.path()).commit(&put(1));
@@ -380,16 +380,16 @@ fn entries_that_cannot_be_read_count_as_gone_for_other_copies() {
 }
 
 #[test]
-fn a_directory_is_refused_and_never_deleted_where_it_does_not_belong() {
+fn a_misplaced_directory_is_refused_but_never_deleted() {
     let host = tempfile::tempdir().unwrap();
     let dir = host.path().join("store");
     let refusal =
         |seat| CopyDisk::join(&dir, &seat, SMALL, &on_failure()).err().unwrap().to_string();
     drop(Store::open(&dir, SMALL).unwrap());
-    assert!(refusal(seat(1, "a")).contains("none of this server's copies"));
+    assert!(refusal(seat(1, "a")).contains("an unreplicated store"));
     found(&dir);
     assert!(refusal(seat(2, "a")).contains("another cluster"));
-    assert!(refusal(seat(1, "b")).contains("the copy of host a"));
+    assert!(refusal(seat(1, "b")).contains("the replica of host a"));
     let aside = discard_copy(&dir, 2).unwrap().unwrap();
     assert_eq!(holds(&aside).unwrap(), Holds::Copy(seat(1, "a")));
     assert_eq!(discard_copy(&aside, 1).unwrap(), None);
@@ -397,14 +397,14 @@ fn a_directory_is_refused_and_never_deleted_where_it_does_not_belong() {
 }
 
 #[test]
-fn audits_find_a_record_that_differs() {
+fn audits_detect_a_differing_record() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
     let mut leader = open(dir.path());
     let (mut follower, mut index) = (fill(&leader, other.path()), leader.last_index().unwrap());
     for (keys, differ) in [([1, 1], false), ([2, 3], true)] {
         let mut is_found = false;
-        // The first part begins anywhere, and the next one is all of so small a store.
+        // The first part starts at a random point. The second covers all of this small store.
         for audit in [leader.audit(), leader.audit()] {
             for (disk, key) in [&mut leader, &mut follower].into_iter().zip(keys) {
                 let entry =
@@ -424,7 +424,7 @@ fn audits_find_a_record_that_differs() {
 }
 
 #[test]
-fn the_next_leader_gives_higher_versions_although_its_clock_is_behind() {
+fn the_next_leader_assigns_higher_versions_even_if_its_clock_is_behind() {
     let (dir, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
     alone(dir.path());
     let first = open(dir.path());
@@ -449,7 +449,7 @@ fn the_next_leader_gives_higher_versions_although_its_clock_is_behind() {
 }
 
 #[test]
-fn a_server_has_the_space_that_most_of_its_copies_have() {
+fn free_space_is_what_a_quorum_has() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let engine = open(dir.path()).engine(tokio::sync::mpsc::unbounded_channel().0);
@@ -460,7 +460,7 @@ fn a_server_has_the_space_that_most_of_its_copies_have() {
 }
 
 #[test]
-fn a_commit_is_done_when_the_copies_have_agreed() {
+fn a_commit_completes_only_when_its_proposal_does() {
     let dir = tempfile::tempdir().unwrap();
     alone(dir.path());
     let (proposals, mut proposed) = tokio::sync::mpsc::unbounded_channel();
@@ -479,5 +479,5 @@ fn a_commit_is_done_when_the_copies_have_agreed() {
         })
     };
     assert!(commit(true).is_ok());
-    assert!(commit(false).is_err(), "nobody knows what becomes of it");
+    assert!(commit(false).is_err(), "a dropped proposal must not count as committed");
 }
