@@ -1,4 +1,4 @@
-//! Pure. What a plan consists of.
+//! Pure. The planner's output: a plan and its actions.
 
 use handoff::{Epoch, HandoffId, Server, Terms};
 use ring::{RangeSet, RingDocument};
@@ -6,54 +6,53 @@ use shard_api::{Change, HandoffStatus, Role};
 
 use crate::status::{ClusterState, Lost};
 
-/// What to do next.
+/// The result of one planning round.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Plan {
-    /// What to ask of nodes, in any order or all at once.
+    /// Requests to send to shards. They are independent and may run concurrently.
     pub actions: Vec<Action>,
     /// A ring document to commit next.
     pub commit: Option<RingDocument>,
-    /// A ring document to commit once all keys that are on their way to the slots of their hash
-    /// tags have been moved there.
+    /// A ring document to commit after the current part of the hash tag migration has finished.
     pub after_tags: Option<RingDocument>,
-    /// Where the cluster stands.
+    /// The overall state of the cluster.
     pub state: ClusterState,
-    /// The highest term that a node has seen; above the coordinator's where that is superseded.
+    /// The highest term recorded by any shard. Exceeds the coordinator's own if it is superseded.
     pub seen_term: u64,
-    /// What is waited for or cannot go on.
+    /// Messages for users about what is pending or blocked.
     pub reasons: Vec<String>,
-    /// Volumes that are gone.
+    /// Volumes that have been lost.
     pub lost: Vec<Lost>,
-    /// What has to move and has no handoff yet.
+    /// Required moves for which no handoff has started yet.
     pub waiting: Waiting,
 }
 
-/// Moves that begin later.
+/// A summary of the moves that have not started yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Waiting {
-    /// How many handoffs it will take.
+    /// The number of handoffs they require.
     pub handoffs: usize,
-    /// The share of the ring that they will move, in `0.0 ..= 1.0`.
+    /// The fraction of the ring that they will move, in `0.0..=1.0`.
     pub arc_share: f64,
 }
 
-/// A handoff, as the coordinator asks for it.
+/// A handoff as the coordinator requests it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Handoff {
-    /// Its name.
+    /// The handoff's unique ID.
     pub id: HandoffId,
-    /// Who gives.
+    /// The shard that currently owns the ranges.
     pub source: Server,
-    /// Who receives.
+    /// The shard that receives the ranges.
     pub target: Server,
-    /// What.
+    /// The ranges to move.
     pub ranges: RangeSet,
-    /// At which epoch the target will own it.
+    /// The epoch at which the target will own the ranges.
     pub epoch: Epoch,
 }
 
 impl Handoff {
-    /// The one that this server tells of.
+    /// Reconstructs a handoff from the status that one of its two shards reports.
     pub(crate) fn told_by(server: &Server, status: &HandoffStatus) -> Self {
         let (source, target) = match status.role {
             Role::Source => (server, &status.peer),
@@ -63,14 +62,14 @@ impl Handoff {
         Self { id: status.id, source, target, ranges: status.ranges.clone(), epoch: status.epoch }
     }
 
-    /// What is asked of its target.
+    /// Returns the target and the RECEIVE request for it.
     #[must_use]
     pub fn receive(&self) -> (Server, Change) {
         let terms = self.terms(&self.source);
         (self.target.clone(), Change::Receive { id: self.id, terms })
     }
 
-    /// What is asked of its source, once its target has accepted it.
+    /// Returns the source and the GIVE request for it, to be sent after the target has accepted.
     #[must_use]
     pub fn give(&self) -> (Server, Change) {
         let terms = self.terms(&self.target);
@@ -82,20 +81,20 @@ impl Handoff {
     }
 }
 
-/// One thing to do. It is asked of volumes as they were seen: whatever else is at their addresses
-/// by then refuses it.
+/// One step of a plan. It addresses volumes by the incarnation that was observed, so a different
+/// volume that has since taken over the address rejects it.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Action {
-    /// One request to one volume.
+    /// Sends one request to one shard.
     Ask(Server, Change),
-    /// Begin a handoff: RECEIVE at its target, and once that is accepted GIVE at its source.
+    /// Starts a handoff: sends RECEIVE to the target and, if that is accepted, GIVE to the source.
     Start(Handoff),
-    /// GIVE at the source of a handoff that its target has accepted.
+    /// Sends GIVE to the source of a handoff that the target has already accepted.
     Give(Handoff),
 }
 
 impl Action {
-    /// What is asked first, and of whom.
+    /// Returns the action's first request and its recipient.
     #[must_use]
     pub fn request(&self) -> (Server, Change) {
         match self {

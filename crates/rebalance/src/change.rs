@@ -1,4 +1,4 @@
-//! Pure. From what is wished for to the next ring document, and what that would move.
+//! Pure. Derives the next ring document from the desired state, and the moves that it requires.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,15 @@ use crate::status::ClusterState;
 use crate::view::{Observed, View, gone_back};
 use crate::wish::Wish;
 
-/// How much free space a receiver must have over the bytes that it is to receive, in percent.
+/// The free space that a target needs, as a percentage of the bytes it will receive.
 const FREE_SPACE_PERCENT: u64 = 120;
 
-/// The document to commit next, if there is one: that of the plan, or else that of the wish. An
-/// accepted loss comes with either: its volume can record nothing any more.
+/// Returns the next document to commit, if any. The plan's document takes precedence over one
+/// derived from the desired state. Accepted losses are added to either, because a lost volume could
+/// never record the document.
 ///
 /// # Errors
-/// What the change waits for.
+/// Returns the reasons why the change must wait.
 pub fn next_document(
     document: &RingDocument,
     plan: &Plan,
@@ -37,8 +38,8 @@ pub fn next_document(
     }
 }
 
-/// The document that the wish makes of the committed one, if it makes another; else what the
-/// change waits for.
+/// Applies the desired state to the committed document. Returns `None` if nothing changes, or an
+/// error with the reasons why the change must wait.
 pub(crate) fn wished_document(
     document: &RingDocument,
     wish: &Wish,
@@ -47,15 +48,15 @@ pub(crate) fn wished_document(
     let failed = |error: DocumentError| vec![error.to_string()];
     let next = with_accepted_losses(document, wish, observed).map_err(failed)?;
     if document.hash_tags().moving().is_some() {
-        // Other servers come once the keys that are on their way have arrived.
+        // Membership changes wait until the current part of the hash tag migration has finished.
         return Ok((next != *document).then_some(next));
     }
     let joining = wish.members.iter().filter(|name| next.member(name).is_none());
     let absent = joining.filter(|name| !observed.states.contains_key(*name));
     let waiting: Vec<String> = absent
         .map(|name| match observed.silent.get(name) {
-            Some(why) => format!("{name} is to join and does not answer yet: {why}"),
-            None => format!("{name} is to join and is not running yet"),
+            Some(why) => format!("{name} cannot join until it is reachable: {why}"),
+            None => format!("waiting for {name} to start so that it can join"),
         })
         .collect();
     if !waiting.is_empty() {
@@ -67,13 +68,18 @@ pub(crate) fn wished_document(
     }
     let old = observed.states.values().filter(|state| state.ring_format < NEWEST_FORMAT);
     let old: Vec<String> = old
-        .map(|state| format!("{} runs a release without hash tags: upgrade it", state.server.name))
+        .map(|state| {
+            format!(
+                "{} runs a version that does not support hash tags; upgrade it",
+                state.server.name
+            )
+        })
         .collect();
     if old.is_empty() { document.with_hash_tags().map(Some).map_err(failed) } else { Err(old) }
 }
 
-/// The document with exactly these members. Servers that do not exist yet get an incarnation made
-/// up.
+/// Returns the document with exactly these members. Shards that do not exist yet get a placeholder
+/// incarnation.
 pub(crate) fn with_members(
     mut next: RingDocument,
     members: &[String],
@@ -97,8 +103,8 @@ pub(crate) fn with_members(
     Ok(next)
 }
 
-/// The document with every accepted loss declared; a new volume that answers in the place of a
-/// lost one becomes the member.
+/// Marks every accepted loss as dead in the document. If a new volume is running under the lost
+/// shard's name, it becomes the member.
 fn with_accepted_losses(
     document: &RingDocument,
     wish: &Wish,
@@ -118,10 +124,8 @@ fn with_accepted_losses(
     Ok(next)
 }
 
-/// What has to move from what the nodes own now to the ring of this document, by pairs.
-///
-/// # Errors
-/// It describes no ring.
+/// Returns the moves from the current ownership to the ring in `next`, one per source and target.
+/// Fails if `next` does not describe a valid ring.
 pub(crate) fn moves_to(
     next: &RingDocument,
     observed: &Observed,
@@ -130,7 +134,7 @@ pub(crate) fn moves_to(
     Ok(ring::diff(&View::new(next, observed).ownership(), &ring.assignment()))
 }
 
-/// Why the receivers that lack the space for what would come refuse it.
+/// Returns a message for each target that lacks the disk space for its incoming data.
 pub(crate) fn receivers_without_space(
     counted: &[(Move, Count)],
     observed: &Observed,
@@ -143,12 +147,12 @@ pub(crate) fn receivers_without_space(
         .into_iter()
         .filter_map(|(target, bytes)| {
             let state = observed.states.get(target)?;
-            // Nobody takes even the word that there is nothing where not a byte is free.
+            // A shard with no free space rejects even an empty handoff.
             let needed = (bytes / 100 * FREE_SPACE_PERCENT).max(1);
             (needed > state.disk_free_bytes).then(|| {
                 format!(
-                    "{target} would receive {bytes} bytes and has {} bytes free above its \
-                     reserve: it needs {needed}; give it a larger volume or free space on its disk",
+                    "{target} would receive {bytes} bytes and needs {needed} bytes of free space, \
+                     but has only {} above its disk reserve; expand its volume or free up space",
                     state.disk_free_bytes
                 )
             })
@@ -156,7 +160,7 @@ pub(crate) fn receivers_without_space(
         .collect()
 }
 
-/// The first ring document, once every first member answers; else what is waited for.
+/// Creates the first ring document. Until all initial members respond, returns the reasons to wait.
 pub(crate) fn first_document(
     config: &CoordinatorConfig,
     members: &[String],
@@ -167,7 +171,7 @@ pub(crate) fn first_document(
     for name in members {
         match observed.states.get(name) {
             Some(state) => found.push((name, state.server.incarnation.to_string())),
-            None => waiting.push(format!("waiting for {name} to answer, to make the first ring")),
+            None => waiting.push(format!("waiting for {name} before creating the ring")),
         }
     }
     if !waiting.is_empty() {
@@ -182,8 +186,8 @@ pub(crate) fn first_document(
         .map_err(|error| vec![error.to_string()])
 }
 
-/// Of the documents that servers have recorded, the latest that may have been committed: all of
-/// its members that answer have recorded it, or a later one.
+/// Returns the latest recorded document that may have been committed, which means that each of its
+/// reachable members has recorded it or a later one.
 pub(crate) fn latest_committable(
     recorded: Vec<RingDocument>,
     observed: &Observed,
@@ -199,16 +203,16 @@ pub(crate) fn latest_committable(
     committable.max_by_key(|document| (document.epoch, document.term))
 }
 
-/// Whether the node has been in a ring before.
 pub(crate) fn has_a_past(state: &NodeState) -> bool {
     state.granted || state.ring_epoch > 0 || !state.owned.is_empty()
 }
 
-/// A document as a coordinator of this term proposes it, above every epoch on record, and who must
-/// record it before it is committed.
+/// Stamps `next` with `term` and an epoch above all recorded ones. Returns the document and the
+/// shards that must record it before it is committed.
 ///
 /// # Errors
-/// The volumes that cannot record it: nobody records what is known to stay uncommitted.
+/// Returns a message for each shard that cannot record it. The document could not be committed in
+/// that case, so no shard should record it.
 pub fn propose(
     committed: Option<&RingDocument>,
     next: RingDocument,
@@ -224,7 +228,7 @@ pub fn propose(
     if problems.is_empty() { Ok((next, recorders)) } else { Err(problems) }
 }
 
-/// Members of either document that are not dead.
+/// Returns the members of either document that are not marked dead.
 fn must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Server> {
     let before = current.iter().flat_map(|document| &document.members);
     let listed = next.members.iter().chain(before).filter_map(Server::of);
@@ -234,7 +238,7 @@ fn must_record(current: Option<&RingDocument>, next: &RingDocument) -> Vec<Serve
     servers
 }
 
-/// Why this volume cannot record the next ring, if it cannot.
+/// Returns the reason why this shard cannot record the next ring document, if there is one.
 fn cannot_record(
     committed: Option<&RingDocument>,
     server: &Server,
@@ -242,12 +246,12 @@ fn cannot_record(
 ) -> Option<String> {
     let name = &server.name;
     let Some(state) = observed.states.get(name) else {
-        return Some(format!("{name} must record the next ring and does not answer"));
+        return Some(format!("the ring cannot change while {name} is unreachable"));
     };
     if state.server != *server {
         return Some(format!(
-            "{name} must record the next ring and has another volume: bring back its volume, or \
-             accept the loss of {}",
+            "the ring cannot change because {name} is running on a different volume; restore its \
+             original volume, or accept the loss of volume {}",
             server.incarnation
         ));
     }

@@ -1,5 +1,4 @@
-//! Shell. Commits ring documents: what the plan or the wish asks for, once every living member has
-//! recorded it.
+//! Shell. Commits ring documents. Every live member must record a document before it is stored.
 
 use std::time::Duration;
 
@@ -14,14 +13,12 @@ use crate::count::{Precision, count_moves};
 use crate::driver::{Driver, assignment_of};
 use crate::store::{RingStore, RingStoreError};
 
-/// How long a change that was refused for lack of space waits until it is counted again.
+/// How long the result of a failed free-space check is reused.
 const RECOUNT_AFTER: Duration = Duration::from_secs(5);
 
 impl<S: RingStore> Driver<S> {
-    /// Commits what the plan or else the wish asks for; says whether it did.
-    ///
-    /// # Errors
-    /// What is waited for.
+    /// Commits the document that the plan or the desired state requires, and returns whether there
+    /// was one. An error holds the reasons why the commit must wait.
     pub(crate) async fn commit_next(&mut self, plan: &Plan) -> Result<bool, Vec<String>> {
         let Some(document) = &self.document else { return Ok(false) };
         let next = next_document(document, plan, &self.wish, &self.facts.observed)?;
@@ -32,7 +29,7 @@ impl<S: RingStore> Driver<S> {
         if plan.commit.is_none() {
             self.check_space(&next).await?;
             if *self.shared.wish.borrow() != self.wish {
-                return Err(vec!["something else is wished for by now".to_owned()]);
+                return Err(vec!["the desired state has changed; replanning".to_owned()]);
             }
         }
         self.commit(next).await?;
@@ -46,7 +43,7 @@ impl<S: RingStore> Driver<S> {
         Ok(true)
     }
 
-    /// Every receiver must have the space for what it would receive.
+    /// Checks that every target has enough disk space for its incoming data.
     async fn check_space(&mut self, next: &RingDocument) -> Result<(), Vec<String>> {
         let members: Vec<String> = next.members.iter().map(|one| one.name.clone()).collect();
         let now = self.shared.clock.monotonic();
@@ -70,8 +67,7 @@ impl<S: RingStore> Driver<S> {
         Err(reasons)
     }
 
-    /// Commits a document: first every living member records it, then it takes the place of the
-    /// one before.
+    /// Has every live member record the document, then replaces the stored one.
     pub(crate) async fn commit(&mut self, next: RingDocument) -> Result<(), Vec<String>> {
         let (committed, observed) = (self.document.as_ref(), &self.facts.observed);
         let (next, recorders) = propose(committed, next, self.term, observed)?;

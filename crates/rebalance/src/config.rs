@@ -1,4 +1,4 @@
-//! Pure. What a coordinator has to be told.
+//! Pure. The coordinator's configuration and its defaults.
 
 use std::time::Duration;
 
@@ -6,43 +6,43 @@ use handoff::ClusterId;
 use ring::Placement;
 use shard_api::Secret;
 
-/// How many handoffs run at once in the cluster, unless told otherwise. Each waits for disks and
-/// peers half of the time, so that these keep a machine busy that has all servers.
+/// The default limit on concurrent handoffs in a cluster. A handoff waits for disks and peers about
+/// half of the time, so four are enough to saturate a machine that runs all shards.
 pub const DEFAULT_PARALLEL_HANDOFFS: usize = 4;
-/// The virtual nodes of a server, unless told otherwise.
+/// The default number of tokens (virtual nodes) per shard.
 pub const DEFAULT_VIRTUAL_NODES: u16 = 100;
 
 /// The coordinator's configuration.
 #[derive(Clone, Debug)]
 pub struct CoordinatorConfig {
-    /// The cluster that it coordinates; nodes of another one are refused.
+    /// The cluster's ID. Shards of other clusters are treated as unreachable.
     pub cluster: ClusterId,
-    /// The first members, where there is no ring document yet.
+    /// The members of the first ring. Used only if there is no ring document yet.
     pub initial_members: Vec<String>,
-    /// What the name of a new server begins with: `kv` makes `kv-0`, `kv-1`, and so on.
+    /// The prefix for new shard names: `kv` gives `kv-0`, `kv-1`, and so on.
     pub name_prefix: String,
-    /// How tokens are chosen, at the first ring.
+    /// The token placement strategy. Used only when the ring is created.
     pub placement: Placement,
-    /// Tokens of each member, at the first ring.
+    /// The number of tokens per member. Used only when the ring is created.
     pub virtual_nodes: u16,
-    /// Whether the first ring has hash tags. Without them it is as the first release made it.
+    /// Whether the ring is created with hash tags. If not, it uses the oldest document format.
     pub hash_tags: bool,
-    /// How many handoffs run at once.
+    /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
-    /// Bound on the bytes a second that each source streams; `None` is no bound.
+    /// The rate limit for each source's handoff streams, in bytes per second; `None` for no limit.
     pub max_bytes_per_second: Option<u64>,
-    /// How long a node may take for an answer.
+    /// The timeout for a request to a shard.
     pub request_timeout: Duration,
-    /// Time between two looks at the nodes while something moves.
+    /// The interval between polls of the shards until the cluster has converged.
     pub poll_moving: Duration,
-    /// Time between two looks at the nodes while nothing does.
+    /// The interval between polls of the shards once the cluster has converged.
     pub poll_idle: Duration,
-    /// What nodes ask for on their administration API, where they do.
+    /// The token for the shards' admin API, if they require one.
     pub token: Option<Secret>,
 }
 
 impl CoordinatorConfig {
-    /// The usual values for a cluster of that name.
+    /// Returns the default configuration for this cluster.
     #[must_use]
     pub fn new(cluster: ClusterId, initial_members: Vec<String>) -> Self {
         Self {

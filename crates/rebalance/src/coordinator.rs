@@ -16,7 +16,7 @@ use crate::status::{Change, ChangeError, Preview, Status};
 use crate::store::{RingStore, RingStoreError};
 use crate::wish::Wish;
 
-/// A running coordinator. Clones are handles to the same one; it ends with the last of them.
+/// A handle to a running coordinator, which stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Coordinator {
     shared: Arc<Shared>,
@@ -24,10 +24,10 @@ pub struct Coordinator {
 }
 
 impl Coordinator {
-    /// Reads the ring document and begins to work, on the current tokio runtime.
+    /// Loads the ring document and starts the coordinator on the current tokio runtime.
     ///
     /// # Errors
-    /// Where the ring document cannot be read, or belongs to another cluster.
+    /// Fails if the ring document cannot be read or belongs to another cluster.
     pub async fn start<S: RingStore>(
         config: CoordinatorConfig,
         store: S,
@@ -72,29 +72,29 @@ impl Coordinator {
         Ok(Self { shared, _alive: Arc::new(alive) })
     }
 
-    /// Asks for one more server: the named one; without a name the one that left last, while it
-    /// still exists, else a new one.
+    /// Requests one more shard. Without a name, it takes back the most recently removed shard if
+    /// that still exists, and otherwise adds a new one.
     pub fn add_server(&self, name: Option<&str>) -> Result<Change, ChangeError> {
         self.change(|wish| wish.add(name, &self.shared.config.name_prefix))
     }
 
-    /// Asks the named server to leave; without a name the newest.
+    /// Requests the removal of the named shard, or of the newest one if no name is given.
     pub fn remove_server(&self, name: Option<&str>) -> Result<Change, ChangeError> {
         self.change(|wish| wish.remove(name))
     }
 
-    /// Asks for so many servers; the newest leave.
+    /// Requests this number of shards. Scaling down removes the newest shards first.
     pub fn set_replicas(&self, replicas: usize) -> Result<Change, ChangeError> {
         self.change(|wish| wish.scale(replicas, &self.shared.config.name_prefix))
     }
 
-    /// Asks for exactly these servers, at least one. Servers that are being removed stay out until
-    /// they are gone.
+    /// Requests exactly these shards, of which there must be at least one. A shard whose volume is
+    /// being deleted cannot rejoin until the deletion has finished.
     pub fn set_members(&self, members: &[String]) -> Result<Change, ChangeError> {
         self.change(|wish| wish.set(members))
     }
 
-    /// Accepts that this volume, which is reported lost, is lost for good with its data.
+    /// Accepts the permanent loss of a volume and its data. Fails unless it is reported as lost.
     pub fn accept_data_loss(&self, server: Server) -> Result<(), ChangeError> {
         let reported = self.status().lost.iter().any(|lost| lost.server == server);
         if !reported {
@@ -107,59 +107,59 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Asks for hash tags, which rings of the first release do not have: keys with a tag move to
-    /// its slot. A ring that has them stays as it is.
+    /// Enables hash tags on a ring that was created without them, which migrates tagged keys to
+    /// their tags' slots. Does nothing if hash tags are already enabled.
     pub fn add_hash_tags(&self) {
         self.shared.request(|wish| wish.hash_tags = true);
     }
 
-    /// What scaling to so many servers would do and what would stand in its way. It counts keys
-    /// on the nodes, so it may take a while.
+    /// Reports what scaling to this number of shards would move, and what would block it. This
+    /// counts keys on the shards, so it can be slow.
     pub async fn preview(&self, replicas: usize) -> Result<Preview, ChangeError> {
         crate::count::preview(&self.shared, replicas).await
     }
 
-    /// How things stand; keys and bytes of the servers as of the last count.
+    /// Returns the current status. Key and byte counts are from the most recent count.
     #[must_use]
     pub fn status(&self) -> Arc<Status> {
         Arc::clone(&self.shared.status.borrow())
     }
 
-    /// How things stand, with keys and bytes of the servers not older than that.
+    /// Returns the current status, first recounting keys and bytes if the counts are too old.
     pub async fn status_counted(&self, max_age: Duration) -> Arc<Status> {
         crate::count::count_servers(&self.shared, max_age).await;
         self.status()
     }
 
-    /// How things stand, with each change.
+    /// Subscribes to status changes.
     #[must_use]
     pub fn watch_status(&self) -> watch::Receiver<Arc<Status>> {
         self.shared.status.subscribe()
     }
 
-    /// What routers and nodes must know; `None` before there is a ring document.
+    /// Subscribes to the ring document and shard addresses; `None` until a ring document exists.
     #[must_use]
     pub fn watch_membership(&self) -> watch::Receiver<Option<Arc<Membership>>> {
         self.shared.membership.subscribe()
     }
 
-    /// The servers that shall exist, leavers that may still own something included: a process has
-    /// to be started for each that the directory does not have.
+    /// Subscribes to the set of shards that should exist, including leaving shards that may still
+    /// own ranges. The caller must start each one that is missing from the directory.
     #[must_use]
     pub fn watch_wanted(&self) -> watch::Receiver<BTreeSet<String>> {
         self.shared.wanted.subscribe()
     }
 
-    /// Servers that have retired and are not in the committed ring: their process and volume may
-    /// be removed, after [`Coordinator::claim_removal`].
+    /// Subscribes to the set of retired shards that are not in the committed ring. Their process
+    /// and volume may be removed after [`Coordinator::claim_removal`] succeeds.
     #[must_use]
     pub fn watch_removable(&self) -> watch::Receiver<BTreeSet<String>> {
         self.shared.removable.subscribe()
     }
 
-    /// Says that a removable server is now being removed, so that it is not taken back. False
-    /// where it is wanted again, or claimed already. The claim ends when the directory has the
-    /// server no more.
+    /// Marks a removable shard as being removed, so that it cannot rejoin until it has disappeared
+    /// from the directory. Returns `false` if the shard is not removable, is desired again, or is
+    /// already marked.
     #[must_use]
     pub fn claim_removal(&self, name: &str) -> bool {
         let mut claimed = false;

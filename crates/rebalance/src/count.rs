@@ -1,4 +1,4 @@
-//! Shell. Counts keys on the nodes: for the status, for a preview, and before a change.
+//! Shell. Counts keys on the shards, for the status, previews and the free-space check.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::change::{moves_to, receivers_without_space, with_members};
 use crate::shared::{Counts, Facts, Shared};
 use crate::status::{Change, ChangeError, Preview, PreviewMove};
 
-/// Counts what each server owns, if the last count is older than that. One count at a time.
+/// Recounts each shard's keys and bytes, unless the last count is more recent than `max_age`.
 pub(crate) async fn count_servers(shared: &Shared, max_age: Duration) {
     let _one_at_a_time = shared.counting.lock().await;
     let now = shared.clock.monotonic();
@@ -38,16 +38,15 @@ pub(crate) async fn count_servers(shared: &Shared, max_age: Duration) {
     shared.counts.send_replace(Counts { counted_at: Some(now), by_server });
 }
 
-/// How exactly to count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Precision {
-    /// By a look at every record.
+    /// Scans every record.
     Exact,
-    /// From a part of the records: soon, however many there are.
+    /// Extrapolates from a sample, so the time taken does not depend on the amount of data.
     Estimate,
 }
 
-/// What would go from one server to another, counted at its source.
+/// Counts the data of each move at its source.
 pub(crate) async fn count_moves(
     client: &NodeClient,
     addresses: &BTreeMap<String, ServerAddresses>,
@@ -62,14 +61,14 @@ pub(crate) async fn count_moves(
         };
         match count {
             Ok(count) => Ok((one, count)),
-            Err(error) => Err(format!("{} cannot be counted: {error}", one.source)),
+            Err(error) => Err(format!("cannot count the keys on {}: {error}", one.source)),
         }
     });
     try_join_all(counted).await
 }
 
-/// What would have to move for these to be the members. For many servers it takes seconds of
-/// computing, so that is done beside everything else, and for one question at a time.
+/// Computes the moves that a ring of `members` would require. This takes seconds of CPU time for
+/// large rings, so it runs on a blocking thread, one request at a time.
 async fn moves_of(
     shared: &Shared,
     facts: &Arc<Facts>,
@@ -85,7 +84,7 @@ async fn moves_of(
     computed.await.unwrap_or(Err(ChangeError::Starting))
 }
 
-/// What scaling would do and what would stand in its way.
+/// Reports what scaling would move, and what would block it.
 pub(crate) async fn preview(shared: &Shared, replicas: usize) -> Result<Preview, ChangeError> {
     let facts = shared.facts.borrow().clone();
     let document = facts.document.as_ref().ok_or(ChangeError::Starting)?;
@@ -100,7 +99,7 @@ pub(crate) async fn preview(shared: &Shared, replicas: usize) -> Result<Preview,
         to: change.to.len(),
         joining: change.joining,
         leaving: change.leaving,
-        refused: silent.map(|(name, why)| format!("{name} does not answer: {why}")).collect(),
+        refused: silent.map(|(name, why)| format!("{name} is unreachable: {why}")).collect(),
         ..Preview::default()
     };
     match count_moves(&shared.client, &facts.addresses, moves, Precision::Exact).await {

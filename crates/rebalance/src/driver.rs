@@ -1,4 +1,4 @@
-//! Shell. Looks at the nodes, plans, acts, and again.
+//! Shell. The coordinator's main loop. Each round polls the shards, plans, and executes the plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -25,7 +25,7 @@ use crate::store::{RingStore, RingStoreError};
 use crate::term::term_above;
 use crate::wish::Wish;
 
-/// When to look again.
+/// When the next round starts.
 enum Next {
     AtOnce,
     After(Duration),
@@ -38,20 +38,18 @@ pub(crate) struct Driver<S> {
     directory: Directory,
     pub(crate) document: Option<RingDocument>,
     pub(crate) assignment: RangeMap<String>,
-    /// 0 until it is taken.
+    /// 0 until the coordinator has acquired a term.
     pub(crate) term: u64,
-    /// What is wished for in this round.
     pub(crate) wish: Wish,
-    /// What is seen in this round.
     pub(crate) facts: Arc<Facts>,
     progress: Progress,
     last_actions: Vec<Action>,
-    /// What the last actions ran into.
+    /// Errors from the previous round's actions.
     problems: Vec<String>,
-    /// The members for which space was lacking, when that was found, and what to tell.
+    /// The last failed free-space check: the proposed members, the time, and the messages.
     pub(crate) refused: Option<(Vec<String>, Duration, Vec<String>)>,
-    /// The ring document is another than the one that is known here: somebody else has replaced
-    /// it, or a replacement of our own took effect without an answer.
+    /// Set when the stored ring document differs from the cached one. Either another coordinator
+    /// replaced it, or one of our own writes succeeded but its response was lost.
     pub(crate) is_outrun: bool,
 }
 
@@ -79,7 +77,7 @@ impl<S: RingStore> Driver<S> {
         }
     }
 
-    /// Works until no handle is left.
+    /// Runs until the last coordinator handle is dropped.
     pub(crate) async fn run(mut self, mut alive: watch::Receiver<()>) {
         let mut wishes = self.shared.wish.subscribe();
         loop {
@@ -87,7 +85,7 @@ impl<S: RingStore> Driver<S> {
             let relaying = relay_addresses(self.directory.clone(), Arc::clone(&self.shared));
             let next = tokio::select! {
                 never = relaying => match never {},
-                // What is cut short is as a crash there.
+                // Cancelling a round is safe, because it is equivalent to a crash.
                 gone = alive.changed() => if gone.is_err() { return } else { continue },
                 next = self.round() => next,
             };
@@ -126,7 +124,7 @@ impl<S: RingStore> Driver<S> {
                 Ok(false) => {
                     tracing::warn!(term = plan.seen_term, "another coordinator has taken over");
                     let term = plan.seen_term;
-                    let why = format!("another coordinator has taken over, with term {term}");
+                    let why = format!("another coordinator has taken over with term {term}");
                     self.report(Some(&plan), vec![why]);
                     Next::Never
                 }
@@ -156,14 +154,14 @@ impl<S: RingStore> Driver<S> {
         Next::After(if is_idle { poll_idle } else { poll_moving })
     }
 
-    /// What is wished for, and what the servers say, in this round.
+    /// Refreshes the desired and observed state for this round.
     pub(crate) async fn look(&mut self) {
         let mut directory = self.directory.clone();
         directory.mark_unchanged();
         loop {
             tokio::select! {
                 () = self.look_once() => return,
-                // No answer may come from where a server was.
+                // Start over if an address changes, because the old one may never respond.
                 Ok(()) = directory.changed() => {}
             }
         }
@@ -189,7 +187,7 @@ impl<S: RingStore> Driver<S> {
         self.shared.facts.send_replace(Arc::clone(&self.facts));
     }
 
-    /// A ring document and a term of its own: both once in the life of a coordinator.
+    /// Acquires a term, creating or rebuilding the ring document if necessary. Runs only once.
     async fn prepare(&mut self) -> Result<(), Vec<String>> {
         if self.term > 0 {
             return Ok(());
@@ -212,7 +210,7 @@ impl<S: RingStore> Driver<S> {
         self.term = term;
         if is_first {
             self.shared.wish.send_modify(|wish| {
-                // What was asked for in the meantime comes on top.
+                // Keep the shards that were requested in the meantime.
                 let initial = &self.shared.config.initial_members;
                 wish.members.retain(|name| !initial.contains(name) && !members.contains(name));
                 wish.members.splice(0..0, members);
@@ -220,27 +218,31 @@ impl<S: RingStore> Driver<S> {
             self.wish = self.shared.wish.borrow().clone();
             self.shared.publish_wanted();
         }
-        tracing::info!(term, epoch = self.document.as_ref().map(|one| one.epoch), "took a term");
+        tracing::info!(
+            term,
+            epoch = self.document.as_ref().map(|one| one.epoch),
+            "acquired a term"
+        );
         Ok(())
     }
 
-    /// The ring document is gone while nodes have been in a ring: the latest that all recorded.
+    /// Recovers a missing ring document from the documents that the shards have recorded.
     async fn rebuild(&self) -> Result<RingDocument, Vec<String>> {
         let mut recorded = Vec::new();
         for (name, at) in &self.facts.addresses {
             let state = self.facts.observed.states.get(name).ok_or_else(|| {
-                vec![format!("the ring document is lost and {name} does not answer: it is needed")]
+                vec![format!("cannot rebuild the missing ring document: {name} is unreachable")]
             })?;
             if state.ring_epoch > 0 {
                 let document = self.shared.client.ring(&at.http).await;
                 recorded.push(document.map_err(|error| {
-                    vec![format!("{name} cannot tell its ring document: {error}")]
+                    vec![format!("cannot read the ring document from {name}: {error}")]
                 })?);
             }
         }
-        tracing::warn!("the ring document was lost; it is rebuilt from what the nodes recorded");
+        tracing::warn!("the ring document is missing; rebuilding it from the shards' records");
         latest_committable(recorded, &self.facts.observed)
-            .ok_or_else(|| vec!["the ring document is lost and no node recorded one".to_owned()])
+            .ok_or_else(|| vec!["the ring document is missing and no shard recorded it".to_owned()])
     }
 
     fn plan(&self) -> Plan {
@@ -262,9 +264,9 @@ impl<S: RingStore> Driver<S> {
         plan(&input, &mut || HandoffId(OsRng.next_u128()))
     }
 
-    /// A node has seen a higher term. If the document still has this one's term, the node saw
-    /// one that never came to be, and a higher one is taken; else another coordinator is at work.
-    /// Whether this one goes on.
+    /// Handles a shard that has seen a higher term, and returns whether to continue. If the stored
+    /// document still has our term, the higher one was never committed, so we acquire a term above
+    /// it. Otherwise another coordinator has taken over.
     async fn superseded(&mut self, seen: u64) -> Result<bool, String> {
         let document = self.store.load().await.map_err(|error| error.to_string())?;
         let Some(document) = document.filter(|document| document.term == self.term) else {
@@ -281,10 +283,11 @@ impl<S: RingStore> Driver<S> {
         Asker { client: &self.shared.client, term: self.term, addresses: &self.facts.addresses }
     }
 
-    /// Whether to look again at once: what was asked is done, and was something new.
+    /// Executes the actions. Returns whether to start the next round immediately, which requires
+    /// that they succeeded, differ from the previous round's, and started no handoff.
     async fn carry_out(&mut self, actions: Vec<Action>) -> bool {
         let problems = self.asker().act(&actions).await;
-        // A leaver retires once it has deleted what it gave away.
+        // RETIRE is expected to fail until the shard has deleted the data it handed off.
         let retires = |action: &Action| matches!(action, Action::Ask(_, Change::Retire { .. }));
         for problem in problems.iter().filter(|problem| !self.problems.contains(problem)) {
             match actions.iter().all(retires) {
@@ -299,7 +302,7 @@ impl<S: RingStore> Driver<S> {
         is_new && is_done
     }
 
-    /// Whoever keeps a coordinator makes a new one, which reads the document anew.
+    /// Stops this coordinator. Its owner should start a new one, which reloads the document.
     fn give_up(&self) -> Next {
         tracing::warn!("the ring document has been replaced by another coordinator");
         self.shared.status.send_modify(|status| {
@@ -310,7 +313,7 @@ impl<S: RingStore> Driver<S> {
         Next::Never
     }
 
-    /// Tells how things stand after a round.
+    /// Publishes the status at the end of a round.
     fn report(&mut self, plan: Option<&Plan>, waiting: Vec<String>) {
         let now_ms = u64::try_from(self.shared.clock.monotonic().as_millis()).unwrap_or(u64::MAX);
         if let (Some(plan), Some(document)) = (plan, &self.document) {
@@ -321,7 +324,7 @@ impl<S: RingStore> Driver<S> {
         let document = self.document.as_ref();
         let seen = Seen { document, wish: &self.wish, facts, counts: &counts.by_server };
         let state = match plan.map(|plan| plan.state) {
-            // A change that waits for something is not converged.
+            // A pending change means that the cluster has not converged.
             Some(ClusterState::Converged) if !waiting.is_empty() => ClusterState::Blocked,
             state => state.unwrap_or_default(),
         };
@@ -350,7 +353,7 @@ pub(crate) fn assignment_of(document: Option<&RingDocument>) -> RangeMap<String>
     ring.map(|ring| ring.assignment()).unwrap_or_default()
 }
 
-/// Routers learn at once where a server is now, while a round may wait for where it was.
+/// Forwards address changes to routers immediately, even if a round is stuck on an old address.
 async fn relay_addresses(mut directory: Directory, shared: Arc<Shared>) -> Infallible {
     while directory.changed().await.is_ok() {
         let known = shared.membership.borrow().clone();

@@ -1,7 +1,8 @@
-//! Shell. Brings the ownership that the nodes hold to the ring document that is wished for.
+//! Shell. The coordinator, which moves ranges between shards until their ownership matches the
+//! desired hash ring.
 //!
-//! The planner is pure: from what every node says and the ring document it makes a list of
-//! actions, anew in each round. The coordinator is the shell around it.
+//! In each round, a pure planner derives a list of actions from the shards' states and the ring
+//! document. The driver is the shell around it that does the I/O.
 
 mod action;
 mod change;

@@ -1,7 +1,7 @@
-//! Pure. Which ranges are lost: owned by nobody, because the volume that owned them is gone.
+//! Pure. Detects lost ranges, which have no owner because the volume that owned them is gone.
 //!
-//! Unreachable is not gone: while a volume that may own something does not answer, nothing is
-//! declared lost. Nor is what a record says to be on its way to a server that is there.
+//! Nothing is declared lost while a volume that may own ranges is merely unreachable. A range is
+//! not lost either if a source has recorded handing it off to a shard that is still present.
 
 use std::collections::BTreeMap;
 
@@ -12,21 +12,21 @@ use shard_api::Phase as Step;
 use crate::status::Lost;
 use crate::view::{Presence, View};
 
-/// What the nodes together say of losses.
+/// The losses that follow from the shards' combined state.
 #[derive(Debug, Default)]
 pub(crate) struct Losses {
-    /// Volumes that are gone and not declared so, with what only they had.
+    /// Lost volumes that are not marked dead yet, with their ranges.
     pub(crate) lost: Vec<Lost>,
-    /// What may be granted anew: its loss has been accepted.
+    /// Ranges that may be granted again because their loss has been accepted.
     pub(crate) accepted: RangeSet,
-    /// What nobody owns without a loss, for people.
+    /// Messages for users about unowned ranges that are not known to be lost.
     pub(crate) reasons: Vec<String>,
-    /// Whether every volume is there and every point has an owner.
+    /// Whether every volume is present and every range has an owner.
     pub(crate) is_clean: bool,
 }
 
 pub(crate) fn find(view: &View<'_>, assignment: &RangeMap<String>) -> Losses {
-    // Whoever may own something: members, and former ones that have not retired.
+    // Members may own ranges, and so may former members that have not retired.
     let (mut lost, mut away) = (BTreeMap::new(), Vec::new());
     for owner in view.document.listed().filter_map(Server::of) {
         match view.presence(&owner) {
@@ -40,14 +40,14 @@ pub(crate) fn find(view: &View<'_>, assignment: &RangeMap<String>) -> Losses {
     if !away.is_empty() {
         if !unowned.is_empty() {
             losses.reasons.push(format!(
-                "{:.1} % of the ring has no owner that answers; waiting for {}",
+                "{:.1}% of the ring has no reachable owner; waiting for {}",
                 unowned.share() * 100.0,
                 away.join(", ")
             ));
         }
         return losses;
     }
-    // A volume that is gone may have owned what its source had frozen for it.
+    // A lost target may already have taken ownership of the ranges that its source froze.
     for one in view.open.values().filter(|one| one.at_source == Some(Step::Frozen)) {
         let target = &one.handoff.target;
         if view.presence(target) == Presence::Gone && !target.is_dead_in(view.document) {
@@ -66,8 +66,8 @@ pub(crate) fn find(view: &View<'_>, assignment: &RangeMap<String>) -> Losses {
     losses
 }
 
-/// Tells whose loss each unowned piece is. What is left was lost with volumes that have been
-/// declared dead; that is returned.
+/// Attributes each unowned range to a lost volume. Returns the remaining ranges, which were lost
+/// with volumes that are already marked dead.
 fn attribute(
     view: &View<'_>,
     assignment: &RangeMap<String>,
@@ -88,13 +88,13 @@ fn attribute(
         }
     }
     if on_its_way > 0.0 {
-        reasons.push(format!("{:.1} % of the ring is between two owners", on_its_way * 100.0));
+        reasons.push(format!("{:.1}% of the ring is changing owners", on_its_way * 100.0));
     }
     if without_record.is_empty() {
         return without_record;
     }
-    // Without a record it was never given away: any volume that is gone may have had it, first of
-    // all the one whose name the ring has for it.
+    // A range without a handoff record could have been on any lost volume. Prefer the shard that
+    // the ring assigns it to.
     let gone: Vec<Server> = lost.keys().cloned().collect();
     if let Some(first) = gone.first() {
         for (range, owner) in assignment.restrict(&without_record).iter() {
@@ -107,14 +107,14 @@ fn attribute(
         return without_record;
     }
     reasons.push(format!(
-        "nobody owns {:.1} % of the ring and no record says why; nothing is granted anew",
+        "{:.1}% of the ring has no owner for an unknown reason and will not be reassigned",
         without_record.share() * 100.0
     ));
     RangeSet::default()
 }
 
-/// The epoch of the fence over these ranges: that of one that has been begun, if nothing later is
-/// known of the ranges, else a new one.
+/// Returns the epoch at which to fence these ranges. An existing fence's epoch is reused if no
+/// later handoff of the ranges is known.
 pub(crate) fn fence_epoch(view: &View<'_>, ranges: &RangeSet) -> Epoch {
     let fences = view.nodes.iter().filter_map(|state| state.fences.greatest_in(ranges));
     let fence = fences.max().unwrap_or(0);

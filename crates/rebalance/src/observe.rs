@@ -1,4 +1,4 @@
-//! Shell. Asks every server what it knows, all at once.
+//! Shell. Polls the state of all shards concurrently.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,7 +8,7 @@ use shard_api::{NodeClient, NodeState, ServerAddresses};
 
 use crate::view::Observed;
 
-/// One look at each of these servers.
+/// Polls each named shard once.
 pub(crate) async fn observe(
     client: &NodeClient,
     cluster: ClusterId,
@@ -36,12 +36,15 @@ pub(crate) async fn observe(
 fn check(cluster: ClusterId, name: &str, state: NodeState) -> Result<NodeState, String> {
     if state.cluster != cluster {
         return Err(format!(
-            "its volume belongs to another cluster, {}: start it with the volume of this one, {}",
+            "its volume belongs to cluster {}; start it with its volume from cluster {}",
             state.cluster, cluster
         ));
     }
     if state.server.name != name {
-        return Err(format!("at its address {} answers", state.server.name));
+        return Err(format!(
+            "a different shard, {}, is listening at its address",
+            state.server.name
+        ));
     }
     Ok(state)
 }

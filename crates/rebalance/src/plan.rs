@@ -1,8 +1,8 @@
-//! Pure. From what the nodes say to what is to be done next.
+//! Pure. The planner, which derives the next actions from the shards' observed states.
 //!
-//! A plan is made from facts alone and holds for one round; its actions are independent of each
-//! other and may be repeated. What a node has not recorded yet (term, ring document, addresses)
-//! comes first: only then it takes part in handoffs.
+//! The planner is stateless, and a plan is valid for one round. Its actions are independent and
+//! idempotent. A shard must record the current term, ring document and peer addresses before it
+//! takes part in any handoff.
 
 use std::collections::BTreeSet;
 
@@ -17,26 +17,26 @@ use crate::status::ClusterState;
 use crate::view::{Observed, OpenHandoff, Presence, View, gone_back};
 use crate::wish::Wish;
 
-/// What a plan is made from.
+/// The input to one planning round.
 #[derive(Clone, Copy, Debug)]
 pub struct PlanInput<'a> {
     /// The committed ring document.
     pub document: &'a RingDocument,
-    /// Its ring: who shall own what.
+    /// The owner that the document's ring assigns to each range.
     pub assignment: &'a RangeMap<String>,
     /// The coordinator's term.
     pub term: u64,
-    /// What each server answered.
+    /// The observed state of each shard.
     pub observed: &'a Observed,
-    /// Who shall be a member: any other node that is in no document is left alone.
+    /// The desired state. A desired member is not retired while it waits to join the ring.
     pub wish: &'a Wish,
-    /// What every server is told of the others.
+    /// The peer addresses and rate limit that every shard should have.
     pub peers: &'a Peers,
-    /// How many handoffs may run at once.
+    /// The maximum number of concurrent handoffs.
     pub parallel_handoffs: usize,
 }
 
-/// What to do next. `draw` gives the name of a new handoff, a new one at each call.
+/// Plans one round. The callback must return a new, unique handoff ID on each call.
 pub fn plan(input: &PlanInput<'_>, draw: &mut dyn FnMut() -> HandoffId) -> Plan {
     let view = View::new(input.document, input.observed);
     let seen_term = view.nodes.iter().map(|state| state.term).max().unwrap_or(0);
@@ -54,7 +54,7 @@ struct Planner<'a> {
     input: &'a PlanInput<'a>,
     view: View<'a>,
     plan: Plan,
-    /// Nodes that have something to record before they take part in handoffs.
+    /// Shards that must record something before they can take part in handoffs.
     unready: BTreeSet<&'a str>,
 }
 
@@ -63,7 +63,7 @@ impl<'a> Planner<'a> {
         let document = self.input.document;
         for name in document.listed().map(|member| &member.name) {
             if let Some(why) = self.input.observed.silent.get(name) {
-                self.plan.reasons.push(format!("{name} does not answer: {why}"));
+                self.plan.reasons.push(format!("{name} is unreachable: {why}"));
             } else if !self.input.observed.states.contains_key(name) {
                 self.plan.reasons.push(format!("{name} is not running"));
             }
@@ -86,22 +86,22 @@ impl<'a> Planner<'a> {
         self.plan.lost = losses.lost;
     }
 
-    /// Asks a node for this, unless something else comes first there.
+    /// Plans a request, unless the shard must record something else first.
     fn ask(&mut self, server: &Server, change: Change) {
         if !self.unready.contains(&*server.name) {
             self.plan.actions.push(Action::Ask(server.clone(), change));
         }
     }
 
-    /// Term, ring document and addresses, at every node that lacks one of them.
+    /// Sends the current term, ring document and peer addresses to every shard that lacks them.
     fn prepare_nodes(&mut self) {
         let (input, document) = (self.input, self.input.document);
         for state in self.view.nodes.clone() {
             let mut wanting = Vec::new();
             let (name, is_retired) = (&state.server.name, state.retired.is_some());
-            // A retired node that is listed again reads the ring again when it is told of it.
+            // A retired shard that has rejoined must be sent the ring so that it rereads it.
             let is_relisted = is_retired && state.server.is_member_of(document);
-            // A retired node that is in no ring any more is about to end.
+            // A retired shard that is no longer in the ring is about to be stopped.
             if is_retired && !self.is_listed(state) && !input.wish.members.contains(name) {
                 continue;
             }
@@ -121,7 +121,7 @@ impl<'a> Planner<'a> {
                 wanting.push(Change::Peers(input.peers.clone()));
             }
             if state.ring_epoch > document.epoch {
-                // It recorded a document that was never committed: one above it settles that.
+                // The shard recorded a document that was never committed, so supersede it.
                 let epoch = self.plan.commit.as_ref().map_or(0, |next| next.epoch);
                 let epoch = epoch.max(state.ring_epoch.saturating_add(1));
                 self.plan.commit = Some(RingDocument { epoch, ..document.clone() });
@@ -131,13 +131,13 @@ impl<'a> Planner<'a> {
                 self.unready.insert(name);
             }
             if !state.admitted && document.phase == Phase::Bootstrapped && self.is_listed(state) {
-                let why = state.admission_error.as_deref().unwrap_or("it is being admitted");
-                self.plan.reasons.push(format!("{name} does not serve yet: {why}"));
+                let why = state.admission_error.as_deref().unwrap_or("admission is in progress");
+                self.plan.reasons.push(format!("{name} is not serving yet: {why}"));
             }
         }
     }
 
-    /// The first grants, each once in the life of a node.
+    /// Grants each member its initial ranges. A shard accepts only one bootstrap grant.
     fn bootstrap(&mut self) {
         let document = self.input.document;
         let mut recorded = 0;
@@ -145,8 +145,8 @@ impl<'a> Planner<'a> {
             let Some(state) = self.view.node(&member.name) else { continue };
             if !state.server.is_member_of(document) {
                 self.plan.reasons.push(format!(
-                    "{} has another volume than at the beginning of the first ring: give it back \
-                     its volume, or remove the ring document and all volumes to begin anew",
+                    "the volume of {} was replaced during bootstrap; restore the original volume, \
+                     or delete the ring document and all volumes to start over",
                     member.name
                 ));
             } else if state.granted {
@@ -162,7 +162,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// After an accepted loss: fences everywhere, then grants to whom the ring names.
+    /// Reassigns the ranges of accepted losses: fences them on every shard, then grants them to the
+    /// owners that the ring assigns.
     fn settle_losses(&mut self, losses: &Losses) {
         if losses.accepted.is_empty() {
             if self.view.has_unsettled_dead() && losses.is_clean && self.plan.commit.is_none() {
@@ -176,7 +177,8 @@ impl<'a> Planner<'a> {
         let n_fenced = if planted::is(Bug::FenceOnlyFirstNode) { 1 } else { usize::MAX };
         for state in self.view.nodes.clone().into_iter().take(n_fenced) {
             let fenced = state.fences.ranges_where(|fence| *fence >= epoch);
-            // One that has another ring on record may still take a late grant of that one.
+            // A shard with a different ring epoch could still accept a delayed grant for that
+            // epoch.
             all_fenced &= state.retired.is_some() || state.ring_epoch == ring_epoch;
             if !fenced.covers(&losses.accepted) {
                 all_fenced = false;
@@ -196,7 +198,7 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Cancels handoffs that are not wanted any more and adopts those that are.
+    /// Cancels open handoffs that are no longer needed, and resumes the others.
     fn steer_open_handoffs(&mut self) {
         let mut actions = Vec::new();
         for one in self.view.open.values().filter(|one| !one.is_decided()) {
@@ -213,7 +215,7 @@ impl<'a> Planner<'a> {
                         actions.push(cancel(&handoff.source));
                     }
                 }
-                // While its source is away, what is wanted waits.
+                // A handoff that is still needed waits while its source is unreachable.
                 (None, Some(Step::Receiving)) if !is_wanted || source == Presence::Present => {
                     let may_give = is_wanted && self.view.may_give(handoff);
                     let give = may_give.then(|| Action::Give(handoff.clone()));
@@ -232,15 +234,15 @@ impl<'a> Planner<'a> {
         self.plan.actions.extend(actions);
     }
 
-    /// A frozen source whose target's volume is gone waits for the user: the target may have
-    /// acknowledged writes.
+    /// If the target's volume is lost while the source is frozen, the user must accept the loss
+    /// first, because the target may have acknowledged writes.
     fn may_cancel(&self, one: &OpenHandoff) -> bool {
         one.at_source != Some(Step::Frozen)
             || self.view.presence(&one.handoff.target) != Presence::Gone
             || one.handoff.target.is_dead_in(self.input.document)
     }
 
-    /// Whether all its ranges still have to go to its target, from the volume that has them.
+    /// Whether all of the handoff's ranges still need to move from its source to its target.
     fn is_wanted(&self, handoff: &Handoff) -> bool {
         let Handoff { source, target, ranges, .. } = handoff;
         let planned = self.input.assignment.restrict(ranges);
@@ -252,7 +254,7 @@ impl<'a> Planner<'a> {
             && (presence == Presence::Away || self.view.owned_by(source).covers(ranges))
     }
 
-    /// New handoffs for all that is owned by another than the ring names and not on its way.
+    /// Starts handoffs for misplaced ranges that are not already moving, on the least busy shards.
     fn start_handoffs(&mut self, draw: &mut dyn FnMut() -> HandoffId) {
         let epoch = self.view.next_epoch();
         let running = self.view.open.values().filter(|one| !one.is_decided());
@@ -283,7 +285,7 @@ impl<'a> Planner<'a> {
         self.plan.waiting = Waiting { handoffs: waiting.len(), arc_share };
     }
 
-    /// Former members own nothing from now on, once they do; then they leave the document.
+    /// Retires former members once they own nothing, then removes them from the document.
     fn retire_leavers(&mut self) {
         for state in self.view.nodes.clone() {
             let (name, incarnation) = (&state.server.name, state.server.incarnation.to_string());
@@ -310,8 +312,8 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Where all is at rest, and no other servers are wished for, the next keys move to the slots
-    /// of their hash tags. Those that are on their way arrive first in any case.
+    /// Advances the hash tag migration in a converged cluster. A part that has started is always
+    /// finished, but the next one starts only if no membership change is pending.
     fn migrate_tags(&mut self) {
         let (document, wished) = (self.input.document, &self.input.wish.members);
         let Some(TagMigration { done, moving }) = document.tag_migration else { return };
@@ -328,7 +330,7 @@ impl<'a> Planner<'a> {
         }
         self.plan.state = ClusterState::Moving;
         self.plan.reasons.push(format!(
-            "keys move to the slots of their hash tags: {done} of {MIGRATED_PARTS} parts are done"
+            "migrating keys to their hash tag slots: {done} of {MIGRATED_PARTS} parts done"
         ));
     }
 
@@ -347,20 +349,20 @@ impl<'a> Planner<'a> {
         if is_converged { ClusterState::Converged } else { ClusterState::Blocked }
     }
 
-    /// Whether the node is in the ring document, or on its way out.
+    /// Whether the document lists the shard as a member or as leaving.
     fn is_listed(&self, state: &NodeState) -> bool {
         let mut listed = self.input.document.listed().filter_map(Server::of);
         listed.any(|server| server == state.server)
     }
 
-    /// Whether the node of that name can take part in a handoff.
+    /// Whether the named shard can take part in a handoff.
     fn is_ready(&self, name: &str) -> bool {
         let node = self.view.node(name);
         !self.unready.contains(name)
             && node.is_some_and(|state| state.admitted && self.is_listed(state))
     }
 
-    /// Whether the node of that name can receive.
+    /// Whether the named shard can be the target of a handoff.
     fn is_ready_member(&self, name: &str) -> bool {
         let node = self.view.node(name).filter(|_| self.is_ready(name));
         node.is_some_and(|state| {

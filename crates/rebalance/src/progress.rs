@@ -1,4 +1,4 @@
-//! Pure. The story of a change: its handoffs from the first to the last, summed up.
+//! Pure. Tracks the handoffs of a rebalance and summarizes its progress for the status.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use shard_api::{HandoffStatus, NodeState, Phase, Role};
 use crate::action::{Action, Handoff, Plan, Waiting};
 use crate::status::{ClusterState, HandoffProgress, HandoffState, PairProgress, Rebalance};
 
-/// The most handoffs of one change that are told one by one; older finished ones are only summed.
+/// The maximum number of handoffs listed for a rebalance. Older ones only count towards the totals.
 pub(crate) const MAX_LISTED_HANDOFFS: usize = 10_000;
 
-/// Follows the handoffs of the change that is under way.
+/// Tracks the current rebalance and remembers the previous one.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     current: Option<Running>,
     last: Option<Rebalance>,
-    /// Members when nothing was to be done the last time.
+    /// The number of members when the cluster was last converged.
     settled_members: Option<usize>,
 }
 
@@ -27,15 +27,15 @@ struct Running {
     from: usize,
     to: usize,
     epoch: u64,
-    /// Each with its number in the order in which they began.
+    /// Each handoff with its sequence number, which records the start order.
     handoffs: BTreeMap<HandoffId, (usize, HandoffProgress)>,
-    /// The next number.
+    /// The last sequence number assigned.
     next: usize,
     waiting: Waiting,
 }
 
 impl Progress {
-    /// Takes in what one round has seen and planned.
+    /// Updates the progress from one round's observations and plan.
     pub(crate) fn observe(
         &mut self,
         now_ms: u64,
@@ -64,7 +64,7 @@ impl Progress {
             started.for_each(|handoff| running.begin(handoff));
             statuses().for_each(|(server, status)| running.update(server, status));
         }
-        // Keys move to their hash tags without handoffs.
+        // The hash tag migration uses no handoffs, so it does not count as a rebalance.
         if plan.state == ClusterState::Converged || plan.after_tags.is_some() {
             self.settled_members = Some(members);
             if let Some(running) = self.current.take() {
@@ -73,12 +73,12 @@ impl Progress {
         }
     }
 
-    /// The change that is under way.
+    /// The rebalance in progress.
     pub(crate) fn current(&self, now_ms: u64) -> Option<Rebalance> {
         self.current.as_ref().map(|running| running.summary(now_ms))
     }
 
-    /// The change that ended last.
+    /// The most recently completed rebalance.
     pub(crate) fn last(&self) -> Option<&Rebalance> {
         self.last.as_ref()
     }
@@ -92,7 +92,7 @@ impl Running {
         });
     }
 
-    /// What a target did not accept is tried under another name.
+    /// Drops handoffs that their target did not accept. The planner retries them under new IDs.
     fn forget_refused(&mut self, states: &BTreeMap<String, NodeState>) {
         self.handoffs.retain(|id, (_, one)| {
             one.state != HandoffState::Starting
@@ -102,7 +102,7 @@ impl Running {
         });
     }
 
-    /// One side's word on a handoff; those that were over before the change began are not of it.
+    /// Applies one side's status. Ignores handoffs that finished before this rebalance started.
     fn update(&mut self, server: &Server, status: &HandoffStatus) {
         if !status.finished && !self.handoffs.contains_key(&status.id) {
             self.begin(&Handoff::told_by(server, status));
@@ -157,7 +157,7 @@ impl Running {
             let is_counted = one.keys_total > 0 || one.state.is_over();
             *if is_counted { &mut counted_share } else { &mut uncounted_share } += one.arc_share;
         }
-        // Keys lie evenly on the ring.
+        // Keys are distributed uniformly, so extrapolate to the ranges that are not counted yet.
         if counted_share > 0.0 {
             let all = 1.0 + uncounted_share / counted_share;
             summary.keys_total = times(summary.keys_total, all);
@@ -174,7 +174,7 @@ impl Running {
     clippy::cast_possible_truncation,
     clippy::cast_precision_loss,
     clippy::cast_sign_loss,
-    reason = "an estimate, and never negative"
+    reason = "the result is a non-negative estimate"
 )]
 fn times(number: u64, factor: f64) -> u64 {
     (number as f64 * factor).round() as u64

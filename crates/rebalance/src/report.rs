@@ -1,4 +1,4 @@
-//! Pure. The status that people see, from what one round has seen and planned.
+//! Pure. Builds the per-shard part of the status from one round's observations.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use crate::shared::Facts;
 use crate::status::{ServerRole, ServerStatus};
 use crate::wish::Wish;
 
-/// What a round knows about servers.
+/// The inputs for the shards' status.
 pub(crate) struct Seen<'a> {
     pub(crate) document: Option<&'a RingDocument>,
     pub(crate) wish: &'a Wish,
@@ -18,7 +18,7 @@ pub(crate) struct Seen<'a> {
 }
 
 impl Seen<'_> {
-    /// Every server, members in the order of joining first.
+    /// The status of every shard, starting with the members in join order.
     pub(crate) fn servers(&self) -> Vec<ServerStatus> {
         let listed = self.document.iter().flat_map(|document| document.listed());
         let others = self.wish.members.iter().chain(self.facts.addresses.keys());
@@ -57,7 +57,7 @@ impl Seen<'_> {
         }
     }
 
-    /// Servers whose process and volume may go.
+    /// The shards whose process and volume may be removed.
     pub(crate) fn removable(&self) -> BTreeSet<String> {
         let mut names: BTreeSet<String> = self.facts.addresses.keys().cloned().collect();
         names.retain(|name| {

@@ -1,4 +1,4 @@
-//! Shell. Carries out the actions of a plan, all at once.
+//! Shell. Executes the actions of a plan concurrently.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use shard_api::{Change, NodeClient, Request, ServerAddresses};
 
 use crate::action::Action;
 
-/// What requests are made with.
+/// Sends change requests to shards in the coordinator's term.
 #[derive(Clone, Copy)]
 pub(crate) struct Asker<'a> {
     pub(crate) client: &'a NodeClient,
@@ -17,7 +17,7 @@ pub(crate) struct Asker<'a> {
 }
 
 impl Asker<'_> {
-    /// Carries out all; returns what went wrong.
+    /// Executes all actions and returns their error messages, sorted.
     pub(crate) async fn act(self, actions: &[Action]) -> Vec<String> {
         let outcomes = join_all(actions.iter().map(|action| self.carry_out(action))).await;
         let mut problems: Vec<String> = outcomes.into_iter().filter_map(Result::err).collect();
@@ -27,14 +27,14 @@ impl Asker<'_> {
 
     async fn carry_out(self, action: &Action) -> Result<(), String> {
         self.ask(action.request()).await?;
-        // RECEIVE comes first: a source gives only what its target has accepted.
+        // A source may start a handoff only after the target has accepted it.
         match action {
             Action::Start(handoff) => self.ask(handoff.give()).await,
             Action::Ask(..) | Action::Give(_) => Ok(()),
         }
     }
 
-    /// One request; the error is for people.
+    /// Sends one request. The error is a message for users.
     pub(crate) async fn ask(self, (server, change): (Server, Change)) -> Result<(), String> {
         let address = self.addresses.get(&server.name).map_or("", |addresses| &addresses.http);
         let what = describe(&change);
@@ -44,16 +44,16 @@ impl Asker<'_> {
     }
 }
 
-/// What a request is to people.
+/// Describes a request as a verb phrase for error messages.
 fn describe(change: &Change) -> String {
     match change {
         Change::Term => "record the coordinator's term".to_owned(),
         Change::Ring(_) => "record the ring document".to_owned(),
-        Change::Peers(_) => "learn the other servers' addresses".to_owned(),
-        Change::Grant { .. } => "take a grant".to_owned(),
+        Change::Peers(_) => "update the peer addresses".to_owned(),
+        Change::Grant { .. } => "accept a grant of ranges".to_owned(),
         Change::Fence { .. } => "record a fence".to_owned(),
-        Change::Receive { terms, .. } => format!("receive from {}", terms.peer.name),
-        Change::Give { terms, .. } => format!("give to {}", terms.peer.name),
+        Change::Receive { terms, .. } => format!("receive ranges from {}", terms.peer.name),
+        Change::Give { terms, .. } => format!("hand off ranges to {}", terms.peer.name),
         Change::Cancel { .. } => "cancel a handoff".to_owned(),
         Change::Retire { .. } => "retire yet".to_owned(),
     }

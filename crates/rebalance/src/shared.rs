@@ -1,4 +1,4 @@
-//! Shell. What the handles of a coordinator and its driver share.
+//! Shell. The state shared between a coordinator's handles and its driver.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,11 +14,10 @@ use crate::status::Status;
 use crate::view::Observed;
 use crate::wish::Wish;
 
-/// Every server whose process exists, and where it is reached now. Whoever starts and stops the
-/// servers keeps the sending side, and changes it when a server has another address.
+/// The current addresses of every shard that has a process. The component that starts and stops
+/// shards owns the sender, and updates it whenever an address changes.
 pub type Directory = watch::Receiver<BTreeMap<String, ServerAddresses>>;
 
-/// See the module.
 pub(crate) struct Shared {
     pub(crate) config: CoordinatorConfig,
     pub(crate) client: NodeClient,
@@ -29,14 +28,14 @@ pub(crate) struct Shared {
     pub(crate) removable: watch::Sender<BTreeSet<String>>,
     pub(crate) facts: watch::Sender<Arc<Facts>>,
     pub(crate) counts: watch::Sender<Counts>,
-    /// Held by whoever counts.
+    /// Serializes key counts.
     pub(crate) counting: Mutex<()>,
-    /// Held by whoever computes a ring for a preview.
+    /// Serializes the ring computations for previews.
     pub(crate) planning: Mutex<()>,
     pub(crate) clock: SystemClock,
 }
 
-/// What was seen in the last round.
+/// The state observed in the latest round.
 #[derive(Debug, Default)]
 pub(crate) struct Facts {
     pub(crate) document: Option<RingDocument>,
@@ -47,13 +46,14 @@ pub(crate) struct Facts {
 /// The last count of what each server owns.
 #[derive(Debug, Default)]
 pub(crate) struct Counts {
-    /// By the monotonic clock; `None` before the first.
+    /// Monotonic time of the count; `None` before the first.
     pub(crate) counted_at: Option<Duration>,
     pub(crate) by_server: BTreeMap<String, Count>,
 }
 
 impl Shared {
-    /// Changes the desired state. From then on no status of the previous one says `converged`.
+    /// Changes the desired state. A status computed for the previous one will no longer be reported
+    /// as `converged`.
     pub(crate) fn request(&self, change: impl FnOnce(&mut Wish)) {
         self.wish.send_if_modified(|wish| {
             let before = wish.clone();
@@ -67,7 +67,7 @@ impl Shared {
 
     /// Publishes the status of a round that worked towards `planned`.
     pub(crate) fn publish_status(&self, mut status: Status, planned: &Wish) {
-        // Locked until the status is out, so that no request can come in between.
+        // Hold the lock until the status is published, so that no request can slip in between.
         let wish = self.wish.borrow();
         if !wish.asks_the_same(planned) {
             status.mark_outdated();
@@ -80,7 +80,7 @@ impl Shared {
     }
 }
 
-/// Tells only what is new.
+/// Stores `value`, and notifies receivers only if it differs from the old one.
 pub(crate) fn replace_if_other<T: PartialEq>(channel: &watch::Sender<T>, value: T) {
     channel.send_if_modified(|old| {
         let changed = *old != value;

@@ -1,4 +1,4 @@
-//! Pure. What people and programs are told about a cluster. Everything has a JSON form.
+//! Pure. The public status of a cluster and the results of scaling requests, served as JSON.
 
 use std::collections::BTreeMap;
 
@@ -7,30 +7,30 @@ use ring::RangeSet;
 use serde::{Deserialize, Serialize};
 use shard_api::Standing;
 
-/// `GET /status`.
+/// The response to `GET /status`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Status {
     /// The epoch of the committed ring document; 0 before the first.
     pub epoch: u64,
-    /// What the coordinator is at.
+    /// The overall state of the cluster.
     pub state: ClusterState,
-    /// What is waited for or cannot go on, each with its remedy.
+    /// Messages that explain what is pending or blocked, and how to resolve it.
     pub reasons: Vec<String>,
-    /// Every server that exists or shall exist: members in the order of joining, then the others.
+    /// Every shard that exists or should exist: the members in join order, then the others.
     pub servers: Vec<ServerStatus>,
-    /// The change that is under way.
+    /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
-    /// The change that ended last, in this life of the coordinator.
+    /// The most recently completed rebalance since the coordinator started.
     pub last_rebalance: Option<Rebalance>,
-    /// Volumes that are gone with ranges that only they had. Nothing is granted anew until that is
-    /// accepted by name and incarnation.
+    /// Lost volumes. Their ranges are not reassigned until the user accepts the loss by shard name
+    /// and incarnation.
     pub lost: Vec<Lost>,
-    /// The share of the ring in which hash tags count, in `0.0 ..= 1.0`: all of it, unless the
-    /// cluster was made by the first release.
+    /// The fraction of the ring in which hash tags apply, in `0.0..=1.0`. It is below 1 only if the
+    /// cluster was created without hash tags and has not been fully migrated.
     #[serde(default)]
     pub hash_tags: f64,
-    /// The members that were wished for in the round that this is about: no document with others
-    /// is on its way to be committed.
+    /// The desired members in the round that produced this status. No document with other members
+    /// is in the process of being committed.
     #[serde(skip)]
     pub wished: Vec<String>,
 }
@@ -43,145 +43,145 @@ impl Status {
         }
     }
 
-    /// Marks it as older than the latest accepted change.
+    /// Marks the status as predating the latest accepted change.
     pub(crate) fn mark_outdated(&mut self) {
         if self.state == ClusterState::Converged {
-            self.reasons.push("a change was just accepted and has not begun yet".to_owned());
+            self.reasons.push("a change was accepted and has not started yet".to_owned());
         }
         self.mark_unfinished();
     }
 }
 
-/// What the coordinator is at.
+/// The overall state of a cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ClusterState {
     /// No ring document has been read yet.
     #[default]
     Starting,
-    /// The first owners are being recorded.
+    /// The initial ranges are being granted.
     Bootstrapping,
-    /// Every accepted change is done: ownership equals the ring document.
+    /// All accepted changes are complete, and ownership matches the ring document.
     Converged,
-    /// A change is under way.
+    /// A change is in progress.
     Moving,
-    /// Something has to happen first; see the reasons.
+    /// The coordinator cannot make progress. [`Status::reasons`] explains why.
     Blocked,
-    /// Data is lost; see `lost`.
+    /// A volume has been lost. [`Status::lost`] has the details.
     Lost,
-    /// Another coordinator has taken over; this one does nothing any more.
+    /// Another coordinator has taken over, and this one has stopped.
     Superseded,
 }
 
-/// One server.
+/// The status of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct ServerStatus {
-    /// Its name.
+    /// The shard's name.
     pub name: String,
-    /// Its volume's incarnation, once known.
+    /// The incarnation of its volume, if known.
     pub incarnation: Option<String>,
-    /// Where its data is reached, once known: RESP, `host:port`.
+    /// Its RESP address as `host:port`, if known.
     pub address: Option<String>,
-    /// Whether it answers and serves what it owns.
+    /// Whether it is reachable and serving its ranges.
     pub ready: bool,
-    /// Whether it belongs to the ring, is to belong to it, or is on its way out.
+    /// Its role in the ring.
     pub role: ServerRole,
-    /// Keys in what it owns; as of the last count.
+    /// The number of keys it owned at the last count.
     pub keys: u64,
-    /// Bytes of these keys and their values.
+    /// The size of those keys and their values, in bytes.
     pub bytes: u64,
-    /// The share of the ring that it owns now, in `0.0 ..= 1.0`.
+    /// The fraction of the ring that it currently owns, in `0.0..=1.0`.
     pub arc_share: f64,
-    /// What is wrong with it.
+    /// Its current error, if any.
     pub error: Option<String>,
-    /// Its copies, where it has several.
+    /// The status of its replicas, if it is replicated.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copies: Option<Copies>,
 }
 
-/// The copies of a server.
+/// The status of a shard's replica group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Copies {
-    /// How many there shall be.
+    /// The desired number of replicas.
     pub wanted: usize,
-    /// How many of these vote and keep up.
+    /// The number of desired replicas that are voters and in sync.
     pub complete: usize,
-    /// The host of the one that acts as the server, if any does.
+    /// The leader's host, if there is a leader.
     pub leader: Option<String>,
-    /// Each that there is, by its host.
+    /// The state of each existing replica, by host.
     pub hosts: BTreeMap<String, Standing>,
-    /// Whether they are complete, where they shall be, and no others are left.
+    /// Whether all desired replicas are in sync on the right hosts and no others remain.
     pub settled: bool,
-    /// What is left where most of them are lost.
+    /// The replica to recover from if the quorum is permanently lost.
     pub last: Option<LastCopy>,
 }
 
-/// What a server could go on with if its other copies are lost.
+/// The surviving replica from which a shard can be recovered after it has lost its quorum.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastCopy {
-    /// Where it is.
+    /// The replica's host.
     pub host: String,
-    /// Without any, all keys of the server are lost.
+    /// Whether the replica has data. If not, all of the shard's keys are lost.
     pub has_data: bool,
-    /// Until when it knew a leader, in milliseconds since 1970; unknown after its restart.
+    /// When it lost its leader, in Unix milliseconds; `None` if it has restarted since.
     pub leaderless_since_ms: Option<u64>,
 }
 
-/// What a server is to the ring.
+/// A shard's role in the ring.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ServerRole {
-    /// Wanted, not yet in the committed ring document.
+    /// Desired, but not yet in the committed ring document.
     #[default]
     Joining,
-    /// In the ring.
+    /// A member of the ring.
     Member,
-    /// Not in the ring any more, or not for long; it may still own something.
+    /// Removed from the ring, or about to be. It may still own ranges.
     Leaving,
-    /// Owns nothing and never will; its process and volume may be removed.
+    /// Owns no ranges and accepts none. Its process and volume may be removed.
     Retired,
 }
 
-/// One change of the ring: all that is moved for it.
+/// The progress of a rebalance: all the handoffs that one ring change requires.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Rebalance {
-    /// How many servers there were.
+    /// The number of shards before the change.
     pub from: usize,
-    /// How many there will be.
+    /// The number of shards after the change.
     pub to: usize,
-    /// The epoch of the ring document that it leads to.
+    /// The epoch of the target ring document.
     pub epoch: u64,
-    /// Its handoffs in the order in which they began, cancelled ones included.
+    /// The handoffs in start order, including cancelled ones.
     pub handoffs: Vec<HandoffProgress>,
-    /// How many more will begin when others are done.
+    /// The number of handoffs that have not started yet.
     #[serde(default)]
     pub handoffs_waiting: usize,
-    /// Sums over the handoffs of each pair of servers that were completed, or are under way.
+    /// Totals of the completed and running handoffs for each source and target.
     pub pairs: Vec<PairProgress>,
-    /// Keys moved so far, all pairs together.
+    /// Keys moved so far.
     pub keys_moved: u64,
-    /// Keys to move, also by handoffs that wait; an estimate until all are done.
+    /// Keys to move, including those of queued handoffs. An estimate until all are done.
     pub keys_total: u64,
     /// Bytes moved so far.
     pub bytes_moved: u64,
-    /// Bytes to move; an estimate likewise.
+    /// Bytes to move. An estimate until all handoffs are done.
     pub bytes_total: u64,
-    /// For how long it has been going on, or how long it took.
+    /// The elapsed time, or the total time if the rebalance has finished, in milliseconds.
     pub duration_ms: u64,
 }
 
-/// One handoff.
+/// The progress of one handoff.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HandoffProgress {
-    /// Its name.
+    /// The handoff's ID.
     pub id: HandoffId,
-    /// Who gives.
+    /// The name of the source shard.
     pub source: String,
-    /// Who receives.
+    /// The name of the target shard.
     pub target: String,
-    /// How far it is.
+    /// The handoff's current stage.
     pub state: HandoffState,
-    /// The share of the ring that it moves.
+    /// The fraction of the ring that it moves.
     pub arc_share: f64,
     /// Keys moved so far.
     pub keys_moved: u64,
@@ -191,40 +191,40 @@ pub struct HandoffProgress {
     pub bytes_moved: u64,
     /// Bytes to move.
     pub bytes_total: u64,
-    /// The last trouble on the way, if it is still there.
+    /// The most recent error, unless it has been resolved.
     pub error: Option<String>,
 }
 
-/// How far a handoff is.
+/// The stage of a handoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HandoffState {
-    /// The target is being asked.
+    /// Waiting for the target to accept.
     Starting,
-    /// Records are on their way; the source serves.
+    /// The source is streaming records and still serves the ranges.
     Copying,
     /// Commands are held until the target decides.
     Frozen,
     /// The target owns the ranges.
     Done,
-    /// It came to nothing; the source owns the ranges.
+    /// The handoff was aborted, and the source still owns the ranges.
     Cancelled,
 }
 
 impl HandoffState {
-    /// Whether nothing of it is left to do.
+    /// Whether the handoff has completed or been cancelled.
     #[must_use]
     pub const fn is_over(self) -> bool {
         matches!(self, Self::Done | Self::Cancelled)
     }
 }
 
-/// What went, and goes, from one server to another.
+/// The progress of all handoffs from one shard to another.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PairProgress {
-    /// Who gives.
+    /// The name of the source shard.
     pub source: String,
-    /// Who receives.
+    /// The name of the target shard.
     pub target: String,
     /// Keys moved.
     pub keys_moved: u64,
@@ -234,64 +234,64 @@ pub struct PairProgress {
     pub bytes_moved: u64,
 }
 
-/// A volume that is gone, and what only it had.
+/// A lost volume and the ranges that were lost with it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Lost {
-    /// Whose volume, and which.
+    /// The shard's name and the lost volume's incarnation.
     pub server: Server,
-    /// The share of the ring that is lost, in `0.0 ..= 1.0`.
+    /// The fraction of the ring that is lost, in `0.0..=1.0`.
     pub share: f64,
-    /// What is lost.
+    /// The lost ranges.
     #[serde(skip)]
     pub ranges: RangeSet,
 }
 
-/// `ringkv plan --replicas N`: what a change would do, before anything moves.
+/// A dry run of a scaling request, as shown by `ringkv plan --replicas N`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Preview {
-    /// How many servers there are in the ring.
+    /// The current number of shards.
     pub from: usize,
-    /// How many there would be.
+    /// The number of shards after the change.
     pub to: usize,
-    /// Servers that would join.
+    /// The shards that would join.
     pub joining: Vec<String>,
-    /// Servers that would leave.
+    /// The shards that would leave.
     pub leaving: Vec<String>,
-    /// What would move.
+    /// The moves that the change requires.
     pub moves: Vec<PreviewMove>,
-    /// Keys that would move, all together.
+    /// The total number of keys that would move.
     pub keys: u64,
-    /// Bytes that would move.
+    /// The total number of bytes that would move.
     pub bytes: u64,
-    /// Why the change would be refused, or would wait; empty where it would begin at once.
+    /// Why the change would be rejected or delayed. Empty if it would start immediately.
     pub refused: Vec<String>,
 }
 
-/// What would go from one server to another.
+/// The data that would move from one shard to another.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct PreviewMove {
-    /// Who gives.
+    /// The name of the source shard.
     pub source: String,
-    /// Who receives.
+    /// The name of the target shard.
     pub target: String,
-    /// The share of the ring.
+    /// The fraction of the ring that would move.
     pub arc_share: f64,
-    /// How many keys.
+    /// The number of keys.
     pub keys: u64,
-    /// Bytes of these keys and their values.
+    /// The size of those keys and their values, in bytes.
     pub bytes: u64,
 }
 
-/// The answer to an accepted `POST /add-server`, `POST /remove-server` or `scale`.
+/// The response to an accepted `POST /add-server`, `POST /remove-server` or `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// The members before, in the order of joining.
+    /// The previous members, in join order.
     pub from: Vec<String>,
-    /// The members that are wanted now.
+    /// The desired members.
     pub to: Vec<String>,
-    /// Servers that join.
+    /// The shards that join.
     pub joining: Vec<String>,
-    /// Servers that leave.
+    /// The shards that leave.
     pub leaving: Vec<String>,
 }
 
@@ -304,44 +304,41 @@ impl Change {
     }
 }
 
-/// Why a change is refused.
+/// Why a requested change was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The name is not of a server in the ring.
-    #[error("there is no server {name} in the ring; its servers are {}", servers.join(", "))]
+    /// The ring has no shard with this name.
+    #[error("shard {name} is not in the ring; the shards are {}", servers.join(", "))]
     UnknownServer {
-        /// What was asked for.
+        /// The requested name.
         name: String,
-        /// What there is.
+        /// The current members.
         servers: Vec<String>,
     },
-    /// The server is in the ring already.
-    #[error("the server {0} is in the ring already")]
+    /// The shard is already a member.
+    #[error("shard {0} is already in the ring")]
     AlreadyMember(String),
-    /// The server is being removed for good.
-    #[error("the server {0} has retired and is being removed; ask again when it is gone")]
+    /// The shard's process and volume are being removed.
+    #[error("shard {0} has retired and is being removed; retry when it is gone")]
     BeingRemoved(String),
-    /// No server would be left.
-    #[error("the last server cannot leave: it has all the data")]
+    /// The change would leave the ring empty.
+    #[error("cannot remove the last shard, because it holds all the data")]
     LastServer,
-    /// More servers than a ring has.
-    #[error("a ring has 1 to {max} servers, not {0}", max = ring::MAX_MEMBERS)]
+    /// The requested number of shards is out of range.
+    #[error("the number of shards must be between 1 and {max}, not {0}", max = ring::MAX_MEMBERS)]
     Replicas(usize),
-    /// The name cannot be a server's.
+    /// The change would make the ring document invalid, for example because of a bad shard name.
     #[error(transparent)]
     Document(#[from] ring::DocumentError),
-    /// The ring is not known yet.
-    #[error("the cluster is still starting; ask again in a moment")]
+    /// The ring document has not been loaded or created yet.
+    #[error("the cluster is still starting; retry shortly")]
     Starting,
-    /// The acceptance names a volume that is not lost.
-    #[error(
-        "the volume {incarnation} of {name} is not reported lost; `lost` in /status lists those \
-         that are"
-    )]
+    /// The user tried to accept the loss of a volume that is not reported as lost.
+    #[error("volume {incarnation} of shard {name} is not reported as lost; see `lost` in /status")]
     NotLost {
-        /// The server.
+        /// The shard's name.
         name: String,
-        /// Its volume.
+        /// The volume's incarnation.
         incarnation: String,
     },
 }

@@ -1,4 +1,5 @@
-//! Shell. Where the ring document lives: a file here; the custom resource on Kubernetes.
+//! Shell. Storage for the ring document. This module has the file-based implementation; the
+//! operator stores the document in the custom resource.
 
 use std::fs::{self, File};
 use std::future::Future;
@@ -7,9 +8,9 @@ use std::path::{Path, PathBuf};
 
 use ring::{DocumentError, RingDocument};
 
-/// Keeps the one ring document of a cluster.
+/// Durable storage for a cluster's ring document.
 pub trait RingStore: Send + Sync + 'static {
-    /// The committed document, read live; `None` before the first.
+    /// Reads the committed document, bypassing any cache. Returns `None` if there is none yet.
     fn load(&self) -> impl Future<Output = Result<Option<RingDocument>, RingStoreError>> + Send;
 
     /// Replaces the document, durably and atomically, if it is still `expected`.
@@ -23,52 +24,52 @@ pub trait RingStore: Send + Sync + 'static {
 /// Why the ring document could not be read or replaced.
 #[derive(Debug, thiserror::Error)]
 pub enum RingStoreError {
-    /// Somebody else has replaced it.
+    /// The stored document is not the expected one.
     #[error("the ring document has been changed by another coordinator")]
     Conflict,
-    /// The document is of another cluster.
+    /// The document belongs to another cluster.
     #[error(
-        "the ring document belongs to cluster {found}, this is cluster {own}: use the directory \
-         of this cluster"
+        "the ring document belongs to cluster {found}, but this is cluster {own}; use this \
+         cluster's data directory"
     )]
     OtherCluster {
-        /// Whose document it is.
+        /// The cluster ID in the document.
         found: String,
-        /// Whose coordinator reads it.
+        /// The coordinator's cluster ID.
         own: String,
     },
-    /// What is there is no ring document.
+    /// The stored data is not a valid ring document.
     #[error(
-        "{place}: {error}; restore it from a copy, or move it away: it is made anew from what the \
-         servers have recorded"
+        "{place}: {error}; restore it from a backup, or move it aside to have it rebuilt from the \
+         shards' records"
     )]
     Invalid {
-        /// Where it is.
+        /// The document's location.
         place: String,
-        /// What is wrong with it.
+        /// The parsing or validation error.
         error: DocumentError,
     },
-    /// The place where it is kept cannot be read or written.
+    /// The storage cannot be read or written.
     #[error("cannot {action} the ring document {place}: {error}")]
     Io {
-        /// What was tried.
+        /// The operation that failed, as a verb.
         action: &'static str,
-        /// Where.
+        /// The document's location.
         place: String,
-        /// What happened.
+        /// The underlying error.
         error: String,
     },
 }
 
-/// The ring document as a JSON file. One process at a time may use it; its owner holds the lock of
-/// the directory.
+/// Stores the ring document in a JSON file. The caller must hold the directory's lock, because only
+/// one process may use the file at a time.
 #[derive(Clone, Debug)]
 pub struct FileRingStore {
     path: PathBuf,
 }
 
 impl FileRingStore {
-    /// The document at that path, whose directory exists.
+    /// Creates a store for the file at `path`. The parent directory must exist.
     #[must_use]
     pub fn new(path: impl Into<PathBuf>) -> Self {
         Self { path: path.into() }
@@ -81,7 +82,7 @@ impl FileRingStore {
         };
         match fs::read(&self.path).map(|bytes| shell::text::decode(&bytes).into_bytes()) {
             Ok(json) if !ring::is_whole(&json) => {
-                Err(invalid(DocumentError::Unreadable("it is not as it was written".to_owned())))
+                Err(invalid(DocumentError::Unreadable("checksum mismatch".to_owned())))
             }
             Ok(json) => RingDocument::from_json(&json).map(Some).map_err(invalid),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
@@ -131,7 +132,7 @@ async fn blocking<T: Send + 'static>(
     })
 }
 
-/// Writes a file beside the old one, durably, and puts it in its place.
+/// Replaces a file atomically and durably, by renaming a synced temporary file over it.
 fn replace(path: &Path, content: &[u8]) -> io::Result<()> {
     let next = path.with_extension("next");
     let mut file = File::create(&next)?;

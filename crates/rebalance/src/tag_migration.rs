@@ -1,5 +1,5 @@
-//! Shell. Moves keys to the slots of their hash tags. No server serves them meanwhile, so they stay
-//! as they are, and a step that was cut short can be done again.
+//! Shell. Migrates keys to the slots of their hash tags. No shard serves a key while it is being
+//! migrated, so its value cannot change and an interrupted step can be repeated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,14 +12,12 @@ use crate::driver::Driver;
 use crate::store::RingStore;
 use crate::view::View;
 
-/// Who owns what, and since when.
+/// The owner of each range, and the epoch at which it became the owner.
 type Owners = RangeMap<(Epoch, Server)>;
 
 impl<S: RingStore> Driver<S> {
-    /// Moves all keys that are on their way, then commits the document by which they are served.
-    ///
-    /// # Errors
-    /// What went wrong; to be tried again.
+    /// Migrates all keys in the current part, then commits `next`, which makes them available
+    /// again. On failure, returns the error messages; the caller retries.
     pub(crate) async fn migrate_tags(&mut self, next: RingDocument) -> Result<(), Vec<String>> {
         let owners = self.owners();
         let sources: BTreeSet<&str> = owners.iter().map(|(_, (_, owner))| &*owner.name).collect();
@@ -29,15 +27,17 @@ impl<S: RingStore> Driver<S> {
         if !problems.is_empty() {
             return Err(problems);
         }
-        // A range that changed its owner meanwhile may have taken keys past all this.
+        // A concurrent handoff could have moved keys to a shard that was already scanned.
         self.look().await;
         if self.owners() != owners {
-            return Err(vec!["ranges have changed their owner while keys moved".to_owned()]);
+            return Err(vec![
+                "range ownership changed during the hash tag migration; retrying".to_owned(),
+            ]);
         }
         self.commit(next).await
     }
 
-    /// Nothing where a handoff is under way.
+    /// Returns an empty map while any handoff is in progress.
     fn owners(&self) -> Owners {
         let Some(document) = &self.document else { return Owners::default() };
         let view = View::new(document, &self.facts.observed);
@@ -47,7 +47,7 @@ impl<S: RingStore> Driver<S> {
         view.claims.iter().map(|(range, (epoch, one))| (range, (*epoch, (*one).clone()))).collect()
     }
 
-    /// Moves what one server has to where it belongs.
+    /// Moves one shard's tagged keys to their new owners.
     async fn move_from(&self, source: &str, owners: &Owners) -> Result<(), String> {
         let mut from = Some(Point::MIN);
         while let Some(start) = from {
@@ -77,6 +77,8 @@ impl<S: RingStore> Driver<S> {
         let ring_epoch = self.document.as_ref().map_or(0, |document| document.epoch);
         let answer =
             self.shared.client.migrate_tags(address, &TagRequest { ring_epoch, step }).await;
-        answer.map_err(|error| format!("{server}: cannot move keys to their hash tags: {error}"))
+        answer.map_err(|error| {
+            format!("{server}: cannot migrate keys to their hash tag slots: {error}")
+        })
     }
 }

@@ -1,3 +1,3 @@
-//! For tests: nodes with their true rules, and what goes wrong among them.
+//! Test support: a simulated cluster with fault injection.
 
 pub(crate) mod world;

@@ -1,8 +1,9 @@
-//! Pure. What all the nodes together say: who owns what, and which handoffs are open.
+//! Pure. Combines the shards' states into one view of range ownership and open handoffs.
 //!
-//! The nodes are not asked at one instant. Between OWNED at a target and GIVEN at its source both
-//! claim the ranges, and the higher epoch is right; where the source was asked after and the target
-//! before, nobody claims them, and the target's open handoff tells where they are.
+//! The states are not a consistent snapshot. Between OWNED at a target and GIVEN at its source,
+//! both shards claim the ranges, and the higher epoch wins. If the target was polled before the
+//! handoff was decided and the source after it, neither claims them, and the target's open handoff
+//! shows where they are.
 
 use std::collections::BTreeMap;
 
@@ -12,33 +13,33 @@ use shard_api::{NodeState, Phase, Role};
 
 use crate::action::Handoff;
 
-/// What one look at every server gave, by name.
+/// The result of polling every shard once, keyed by shard name.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Observed {
-    /// What those said that answered.
+    /// The state of each shard that responded.
     pub states: BTreeMap<String, NodeState>,
-    /// Why the others did not.
+    /// The error for each shard that did not.
     pub silent: BTreeMap<String, String>,
 }
 
-/// What is known of a volume.
+/// Whether a particular volume is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Presence {
-    /// Its server answers.
+    /// Its shard responds.
     Present,
-    /// Its server does not answer, so it may still own anything.
+    /// Its shard is unreachable, so the volume may still own any range.
     Away,
-    /// The server of that name answers with another volume.
+    /// Its shard responds with a different volume.
     Gone,
 }
 
-/// A handoff that is not finished on both sides, as both sides see it.
+/// A handoff that at least one side has not finished, with the phase that each side reports.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenHandoff {
     pub(crate) handoff: Handoff,
-    /// What the source says, if it knows the handoff at all.
+    /// `None` if the source did not report the handoff.
     pub(crate) at_source: Option<Phase>,
-    /// What the target says, if it knows the handoff at all.
+    /// `None` if the target did not report the handoff.
     pub(crate) at_target: Option<Phase>,
 }
 
@@ -49,13 +50,12 @@ impl OpenHandoff {
     }
 }
 
-/// The nodes that answered, put together.
+/// The combined state of all reachable shards.
 pub(crate) struct View<'a> {
     pub(crate) document: &'a RingDocument,
-    /// Those that answered, in the order of their names.
+    /// Reachable shards that are not marked dead, sorted by name.
     pub(crate) nodes: Vec<&'a NodeState>,
-    /// Who owns what, and since when: of two claims the higher epoch is the later, so the right
-    /// one.
+    /// The epoch and owner of each range. If two shards claim a range, the higher epoch wins.
     pub(crate) claims: RangeMap<(Epoch, &'a Server)>,
     /// Handoffs that at least one side has not finished.
     pub(crate) open: BTreeMap<HandoffId, OpenHandoff>,
@@ -73,7 +73,7 @@ impl<'a> View<'a> {
         Self { document, nodes, claims, open }
     }
 
-    /// The node of that name, on whatever volume.
+    /// Looks up a shard by name, regardless of its incarnation.
     pub(crate) fn node(&self, name: &str) -> Option<&'a NodeState> {
         self.nodes.iter().copied().find(|state| state.server.name == name)
     }
@@ -86,23 +86,22 @@ impl<'a> View<'a> {
         }
     }
 
-    /// Whether a loss has been accepted and not yet been made good.
+    /// Whether there is an accepted loss whose ranges have not been reassigned yet.
     pub(crate) fn has_unsettled_dead(&self) -> bool {
         self.document.dead.iter().any(|dead| !dead.settled)
     }
 
-    /// The owner of every owned point, by name.
+    /// The name of each owned range's owner.
     pub(crate) fn ownership(&self) -> RangeMap<String> {
         self.claims.iter().map(|(range, (_, owner))| (range, owner.name.clone())).collect()
     }
 
-    /// What this server owns.
     pub(crate) fn owned_by(&self, server: &Server) -> RangeSet {
         self.claims.ranges_where(|(_, owner)| *owner == server)
     }
 
-    /// Whether the source of a handoff would still take it up. A RECEIVE that came late may name an
-    /// epoch that the source has since used for another handoff of these ranges; that it refuses.
+    /// Whether the source would still accept a GIVE for this handoff. A delayed RECEIVE may carry
+    /// an epoch that the source has since used for another handoff of the same ranges.
     pub(crate) fn may_give(&self, handoff: &Handoff) -> bool {
         let Some(source) = self.node(&handoff.source.name) else { return false };
         let mut later = source.handoffs.iter().filter(|one| one.epoch >= handoff.epoch);
@@ -110,8 +109,8 @@ impl<'a> View<'a> {
             && later.all(|one| !one.ranges.overlaps(&handoff.ranges))
     }
 
-    /// Ranges under an open handoff, whoever owns them. One that its source has dropped binds only
-    /// its target.
+    /// The ranges that are part of an open handoff. A handoff that its source has dropped counts
+    /// only while its target is still receiving the ranges or owns them.
     pub(crate) fn busy(&self) -> RangeSet {
         let binding = self.open.values().filter(|one| {
             one.at_source != Some(Phase::Dropped)
@@ -120,7 +119,7 @@ impl<'a> View<'a> {
         binding.flat_map(|one| one.handoff.ranges.iter()).collect()
     }
 
-    /// Points that no node that answered owns, and that are not on their way to one either.
+    /// The ranges that no reachable shard owns or is receiving.
     pub(crate) fn unowned(&self) -> RangeSet {
         let on_their_way = self.open.values().filter(|one| {
             self.presence(&one.handoff.source) != Presence::Gone
@@ -131,31 +130,31 @@ impl<'a> View<'a> {
         self.claims.ranges().union(&covered).complement()
     }
 
-    /// Where each of these points went last by the records of those who gave them.
+    /// The latest epoch and target of each of these ranges, according to the sources' records.
     pub(crate) fn last_given(&self, ranges: &RangeSet) -> RangeMap<(Epoch, &'a Server)> {
         let given = self.nodes.iter().flat_map(|state| state.given.iter());
         let given = given.map(|(range, given)| (range, (given.epoch, &given.target)));
         RangeMap::of_greatest(given.collect()).restrict(ranges)
     }
 
-    /// An epoch above every one that any node has told of. Where there is none, nodes refuse it.
+    /// An epoch above all reported ones. On overflow it saturates, and shards reject it.
     pub(crate) fn next_epoch(&self) -> Epoch {
         let highest = self.nodes.iter().map(|state| state.highest_epoch).max().unwrap_or(0);
         highest.max(self.document.epoch).saturating_add(1)
     }
 }
 
-/// What to do about a volume that is in an earlier state of itself: a member has recorded every
-/// ring before it was committed. What this one owns may have gone to others since, so it is not
-/// made to look up to date.
+/// Returns an error message if a member's volume has been rolled back. Members record every ring
+/// document before it is committed, so an older epoch proves a rollback. The volume's ranges may
+/// have moved since, so it must not be sent the current document and appear up to date.
 pub(crate) fn gone_back(document: &RingDocument, state: &NodeState) -> Option<String> {
     let has_gone_back = document.phase == ring::Phase::Bootstrapped
         && state.ring_epoch < document.epoch
         && state.server.is_member_of(document);
     has_gone_back.then(|| {
         format!(
-            "the volume of {} has recorded ring epoch {} before and has forgotten it: bring \
-             back its latest state, or start {} with an empty volume and accept the loss of {}",
+            "the volume of {} has been rolled back to before ring epoch {}; restore its latest \
+             state, or start {} with an empty volume and accept the loss of volume {}",
             state.server.name, document.epoch, state.server.name, state.server.incarnation
         )
     })

@@ -1,4 +1,4 @@
-//! Pure. Which servers are wanted: what add, remove and scale make of the wish before.
+//! Pure. The desired set of shards, and how add, remove and scale requests change it.
 
 use std::collections::BTreeSet;
 
@@ -7,24 +7,24 @@ use ring::MAX_MEMBERS;
 
 use crate::status::{Change, ChangeError};
 
-/// What users have asked for.
+/// The state of the cluster that users have requested.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Wish {
-    /// The members in the order of joining; the last is the newest.
+    /// The members in join order, oldest first.
     pub members: Vec<String>,
-    /// Servers that were members and still exist, the latest leaver last.
+    /// Former members that still exist, in the order of their removal.
     pub leavers: Vec<String>,
-    /// Retired servers whose process and volume are being removed.
+    /// Retired shards whose process and volume are being removed.
     pub departing: BTreeSet<String>,
     /// Losses that have been accepted and are not yet in the ring document.
     pub accepted: BTreeSet<Server>,
-    /// Whether a ring without hash tags shall get them.
+    /// Whether to enable hash tags on a ring that lacks them.
     pub hash_tags: bool,
 }
 
 impl Wish {
-    /// Adds the named server; without a name the one that left last, while it still exists, else
-    /// the number above the highest present one.
+    /// Adds a shard. Without a name, it takes back the most recently removed shard if that still
+    /// exists, and otherwise uses the next number after the highest in use.
     pub(crate) fn add(&mut self, name: Option<&str>, prefix: &str) -> Result<Change, ChangeError> {
         let name = match name {
             Some(name) => name.to_owned(),
@@ -48,7 +48,7 @@ impl Wish {
         Ok(Change::between(before, self.members.clone()))
     }
 
-    /// Removes the named server; without a name the newest.
+    /// Removes the named shard, or the newest one if no name is given.
     pub(crate) fn remove(&mut self, name: Option<&str>) -> Result<Change, ChangeError> {
         let position = match name {
             None => self.members.len().checked_sub(1),
@@ -67,7 +67,7 @@ impl Wish {
         Ok(Change::between(before, self.members.clone()))
     }
 
-    /// Adds and removes the newest until there are so many.
+    /// Adds shards, or removes the newest ones, until there are `replicas` members.
     pub(crate) fn scale(&mut self, replicas: usize, prefix: &str) -> Result<Change, ChangeError> {
         if !(1..=MAX_MEMBERS).contains(&replicas) {
             return Err(ChangeError::Replicas(replicas));
@@ -82,8 +82,8 @@ impl Wish {
         Ok(Change::between(before, self.members.clone()))
     }
 
-    /// Exactly these servers, of which there is one at least. One that is still being removed
-    /// stays out until it is gone; ask again then.
+    /// Sets the members to exactly these shards, of which there must be at least one. A shard that
+    /// is still being removed is skipped; the caller should retry once it is gone.
     pub(crate) fn set(&mut self, members: &[String]) -> Result<Change, ChangeError> {
         if !(1..=MAX_MEMBERS).contains(&members.len()) {
             return Err(ChangeError::Replicas(members.len()));
@@ -102,13 +102,13 @@ impl Wish {
         Ok(Change::between(before, self.members.clone()))
     }
 
-    /// Whether both ask for the same cluster, whatever servers are still on their way out.
+    /// Whether both describe the same cluster, ignoring shards that are still leaving.
     pub(crate) fn asks_the_same(&self, other: &Self) -> bool {
         (&self.members, &self.accepted, self.hash_tags)
             == (&other.members, &other.accepted, other.hash_tags)
     }
 
-    /// All that shall exist.
+    /// All shards that should exist, including those that are still leaving.
     pub(crate) fn servers(&self) -> BTreeSet<String> {
         self.members.iter().chain(&self.leavers).cloned().collect()
     }

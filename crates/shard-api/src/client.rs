@@ -1,4 +1,4 @@
-//! Shell. The client of a node's administration API: one typed method for each path.
+//! Shell. The client for the admin API of shards and hosts, with one typed method per route.
 
 use std::time::Duration;
 
@@ -16,38 +16,37 @@ use crate::types::{
     TagAnswer, TagRequest,
 };
 
-/// Records that a node is asked to count at a time: few enough to be counted well within any time
-/// that one waits for an answer.
+/// The number of records counted per request, small enough to finish well within any timeout.
 const COUNTED_RECORDS: u64 = 50_000;
 
-/// How long a node may take for keys and their values, which can be long, at least.
+/// The minimum timeout for requests that transfer keys and values, which can be large.
 const KEYS_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Why a request has no answer.
+/// Why a request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The node answered that it does not do this.
+    /// The server responded with an error.
     #[error(transparent)]
     Refused(Problem),
-    /// There was no answer. The request may have taken effect.
+    /// No response arrived. The request may still have taken effect.
     #[error("{address} is not reachable: {cause}")]
     Unreachable {
-        /// Who was asked.
+        /// The address that the request was sent to.
         address: String,
-        /// What happened.
+        /// The underlying error.
         cause: HttpError,
     },
-    /// What answered does not speak this API.
-    #[error("{address} gave an answer that is not understood: {cause}")]
+    /// The response does not conform to this API.
+    #[error("{address} sent an invalid response: {cause}")]
     Protocol {
-        /// Who was asked.
+        /// The address that the request was sent to.
         address: String,
-        /// What is wrong with it.
+        /// What is wrong with the response.
         cause: String,
     },
 }
 
-/// A client for any number of nodes.
+/// An admin API client. One instance can be used for any number of shards and hosts.
 #[derive(Clone, Debug)]
 pub struct NodeClient {
     http: HttpClient,
@@ -55,44 +54,44 @@ pub struct NodeClient {
 }
 
 impl NodeClient {
-    /// A client that waits so long for an answer.
+    /// Creates a client with the given request timeout.
     pub fn new(timeout: Duration) -> Self {
         Self { http: HttpClient::new(timeout), timeout }
     }
 
-    /// The same client; it shows this token, if there is one, with every request.
+    /// Makes the client send this bearer token, if any, with every request.
     #[must_use]
     pub fn with_token(self, token: Option<&Secret>) -> Self {
         let Some(token) = token else { return self };
         Self { http: self.http.with_authorization(token.bearer()), ..self }
     }
 
-    /// `GET /state`.
+    /// Fetches a shard's state (`GET /state`).
     pub async fn state(&self, address: &str) -> Result<NodeState, ClientError> {
         self.ask(address, Method::GET, "admin/v1/state", Bytes::new()).await
     }
 
-    /// `GET /ring`: the ring document that the node has recorded.
+    /// Fetches the ring document that a shard has recorded (`GET /ring`).
     pub async fn ring(&self, address: &str) -> Result<RingDocument, ClientError> {
         self.ask(address, Method::GET, "admin/v1/ring", Bytes::new()).await
     }
 
-    /// `POST /change`. The change is durable when this is answered.
+    /// Applies a change (`POST /change`). The change is durable when this returns successfully.
     pub async fn change(&self, address: &str, request: &Request) -> Result<(), ClientError> {
         let body = encode(address, request)?;
         let Accepted {} = self.ask(address, Method::POST, "admin/v1/change", body).await?;
         Ok(())
     }
 
-    /// `POST /count`, as often as it takes: each answer comes soon, however much there is.
+    /// Counts the data in `ranges` exactly, with as many bounded `POST /count` requests as needed.
     pub async fn count(&self, address: &str, ranges: RangeSet) -> Result<Count, ClientError> {
         let (mut total, mut rest) = (Count::default(), ranges);
         while !rest.is_empty() {
             let request = CountRequest { ranges: rest, records_max: Some(COUNTED_RECORDS) };
             let counted = self.count_some(address, &request).await?;
-            // Whoever counts nothing would be asked for ever.
+            // Without this check, a shard that makes no progress would be polled forever.
             if counted.rest == request.ranges || !request.ranges.covers(&counted.rest) {
-                return Err(protocol(address, &"its count does not come to an end"));
+                return Err(protocol(address, &"the count is not making progress"));
             }
             total += counted.count;
             rest = counted.rest;
@@ -100,8 +99,7 @@ impl NodeClient {
         Ok(total)
     }
 
-    /// `POST /count` once: counted up to [`SAMPLED_RECORDS`], and estimated from these where there
-    /// are more.
+    /// Estimates the data in `ranges` from a single `POST /count` of up to [`SAMPLED_RECORDS`].
     pub async fn estimate(&self, address: &str, ranges: RangeSet) -> Result<Count, ClientError> {
         let request = CountRequest { ranges, records_max: Some(SAMPLED_RECORDS) };
         Ok(self.count_some(address, &request).await?.extrapolated(&request.ranges))
@@ -116,7 +114,7 @@ impl NodeClient {
         self.ask(address, Method::POST, "admin/v1/count", body).await
     }
 
-    /// `POST /migrate-tags`. What it changes is durable when this is answered.
+    /// Runs one migration step (`POST /migrate-tags`), which is durable when this returns.
     pub async fn migrate_tags(
         &self,
         address: &str,
@@ -127,8 +125,8 @@ impl NodeClient {
         patient.ask(address, Method::POST, "admin/v1/migrate-tags", body).await
     }
 
-    /// `POST /copy`: to one of several copies of a server. While its state has the known
-    /// generation, the answer takes about a second.
+    /// Sends a replica its membership and returns its state (`POST /copy`). Long-polls for about a
+    /// second while the state still has the given generation.
     pub async fn copy(
         &self,
         address: &str,
@@ -140,21 +138,22 @@ impl NodeClient {
         self.ask(address, Method::POST, &format!("admin/v1/copy{query}"), body).await
     }
 
-    /// `GET /host`. While the generation is the known one, the answer takes about a second.
+    /// Fetches a host's state (`GET /host`). Long-polls for about a second while the state still
+    /// has the given generation.
     pub async fn host(&self, address: &str, known: Option<u64>) -> Result<HostState, ClientError> {
         let path = format!("admin/v1/host{}", after(known));
         self.ask(address, Method::GET, &path, Bytes::new()).await
     }
 
-    /// `POST /host`.
+    /// Sends a command to a host (`POST /host`).
     pub async fn order(&self, address: &str, order: &HostOrder) -> Result<(), ClientError> {
         let body = encode(address, order)?;
         let Accepted {} = self.ask(address, Method::POST, "admin/v1/host", body).await?;
         Ok(())
     }
 
-    /// `GET /membership` of a coordinator: the committed ring document, and where the servers are.
-    /// While the generation is the known one, the answer takes about a second.
+    /// Fetches the committed ring document and the shards' addresses from a coordinator (`GET
+    /// /membership`). Long-polls for about a second while the generation is unchanged.
     pub async fn membership(
         &self,
         coordinator: &str,
@@ -216,7 +215,7 @@ fn decode<A: DeserializeOwned>(
     }
     Err(match serde_json::from_slice::<Problem>(body) {
         Ok(problem) => ClientError::Refused(problem),
-        Err(_) => protocol(address, &format_args!("HTTP status {status} without a problem")),
+        Err(_) => protocol(address, &format_args!("HTTP status {status} without problem details")),
     })
 }
 

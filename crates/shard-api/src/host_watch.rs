@@ -1,5 +1,5 @@
-//! Shell. Keeps a question open at each host, which answers as soon as anything has changed. So
-//! routers, the operator and the hosts themselves hear of a new leader from its own host.
+//! Shell. Long-polls every host, so that routers, the operator and other hosts find out about a new
+//! leader directly from that leader's host, as soon as it is elected.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -14,12 +14,12 @@ use crate::Secret;
 use crate::client::NodeClient;
 use crate::hosts::{Host, Hosts};
 
-/// How long a host may be silent. Without news it answers after a second.
+/// The timeout of a long poll. A host responds after a second even if nothing has changed.
 const MAX_SILENCE: Duration = Duration::from_secs(3);
-/// Before the next question to one that does not answer: at first, and at most.
+/// The initial and maximum delay before polling an unreachable host again.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 
-/// See the module. The questions end with this value.
+/// Tracks the state of a set of hosts in background tasks, which stop when it is dropped.
 pub struct HostWatch {
     client: NodeClient,
     cluster: ClusterId,
@@ -28,20 +28,20 @@ pub struct HostWatch {
 }
 
 impl HostWatch {
-    /// Follows nobody yet.
+    /// Creates a watch that polls no hosts yet.
     #[must_use]
     pub fn new(cluster: ClusterId, token: Option<&Secret>) -> Self {
         let client = NodeClient::new(MAX_SILENCE).with_token(token);
         Self { client, cluster, followed: BTreeMap::new(), known: watch::Sender::default() }
     }
 
-    /// What they have said, with each change.
+    /// Subscribes to changes in the hosts' reported state.
     #[must_use]
     pub fn subscribe(&self) -> watch::Receiver<Hosts> {
         self.known.subscribe()
     }
 
-    /// Follows these hosts, and forgets all others. Must be called inside a runtime.
+    /// Polls exactly these hosts from now on. Must be called inside a tokio runtime.
     pub fn follow(&mut self, hosts: &BTreeMap<String, SocketAddr>) {
         self.followed.retain(|name, (address, _)| hosts.get(name) == Some(address));
         self.known.send_if_modified(|Hosts(known)| {

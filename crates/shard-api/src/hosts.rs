@@ -1,33 +1,33 @@
-//! Pure. What the hosts of a cluster have said, and who acts as each server by that.
+//! Pure. The last reported state of a cluster's hosts, from which each shard's leader is derived.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 use crate::types::{CopyPorts, HostedCopy, ServerAddresses};
 
-/// The hosts that have been asked, by name.
+/// The hosts that have been polled, by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Hosts(pub BTreeMap<String, Host>);
 
-/// One of them.
+/// The last known state of one host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// Where it is asked.
+    /// The address of its admin API.
     pub address: SocketAddr,
-    /// Whether it has answered the last question.
+    /// Whether the most recent poll succeeded.
     pub answers: bool,
-    /// By its last answer, if there was any.
+    /// The replicas in its last response, by shard name.
     pub copies: BTreeMap<String, HostedCopy>,
 }
 
 impl Host {
-    /// One of its ports, as `address:port`.
+    /// Formats the host's IP address with this port, as `address:port`.
     #[must_use]
     pub fn at(&self, port: u16) -> String {
         SocketAddr::new(self.address.ip(), port).to_string()
     }
 
-    /// Where a copy on it is reached while that acts as its server.
+    /// Returns the addresses at which a replica on this host serves its shard while it leads.
     #[must_use]
     pub fn addresses(&self, copy: &HostedCopy) -> ServerAddresses {
         let CopyPorts { resp, http, peer, .. } = copy.ports;
@@ -36,13 +36,13 @@ impl Host {
 }
 
 impl Hosts {
-    /// The host of that name, if it answers.
+    /// Returns the named host if it is reachable.
     #[must_use]
     pub fn answering(&self, name: &str) -> Option<&Host> {
         self.0.get(name).filter(|host| host.answers)
     }
 
-    /// The copies of a server, each with its host and the name of that.
+    /// Returns each replica of a shard as (host name, host, replica).
     pub fn copies_of<'a>(
         &'a self,
         server: &'a str,
@@ -50,8 +50,8 @@ impl Hosts {
         self.0.iter().filter_map(move |(name, host)| Some((name, host, host.copies.get(server)?)))
     }
 
-    /// For each server the copy that acts, of those that `count`. A leader that is cut off may not
-    /// know yet that it leads no more, so the latest group and term win.
+    /// Returns each shard's leader among the reachable replicas that pass the filter. A partitioned
+    /// leader may not know that it has been deposed, so the latest group and term win.
     pub fn leaders(
         &self,
         counts: impl Fn(&str, &HostedCopy) -> bool,
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
     use crate::types::CopyState;
 
-    /// The number of the host that acts, of hosts with a group, a term, and whether they lead.
+    /// Returns the 1-based index of the leader among hosts given as (group, term, claims to lead).
     fn leader(said: &[(Option<u64>, u64, bool)], silent: u16) -> Option<u16> {
         let hosts = said.iter().zip(1..).map(|(&(group, term, leads), number)| {
             let state = group.map(|_| CopyState { term, leads, ..CopyState::default() });
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn the_latest_leader_that_answers_acts() {
+    fn the_reachable_leader_with_the_latest_group_and_term_wins() {
         assert_eq!(leader(&[(Some(1), 6, true), (Some(1), 5, true)], 0), Some(1));
         assert_eq!(leader(&[(Some(1), 9, true), (Some(2), 2, true)], 0), Some(2));
         assert_eq!(leader(&[(Some(1), 5, true), (Some(1), 6, false)], 1), None);

@@ -1,5 +1,6 @@
-//! Shell. What the processes of a cluster say to each other: the administration API of a node, with
-//! a client, and the protocol between routers and servers; and how nodes and routers serve HTTP.
+//! Shell. The protocols between the processes of a cluster: the admin API of shards and hosts with
+//! its client, and the protocol between routers and shards. The crate also has the authentication
+//! and HTTP serving code that shards and routers share.
 
 mod client;
 mod host_watch;

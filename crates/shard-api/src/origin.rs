@@ -1,5 +1,5 @@
-//! Pure. Which requests a web page made a browser send. Whoever has a page open that belongs to
-//! somebody else has not asked for what it asks for.
+//! Pure. Protects against cross-site request forgery: a web page that the user merely has open must
+//! not be able to change the cluster through the user's browser.
 
 use std::net::IpAddr;
 
@@ -8,18 +8,18 @@ use axum::http::{Method, Uri};
 
 use crate::Problem;
 
-const DETAIL: &str = "a web page sent this, and only a page of this very address, by number or as \
-    localhost, may change anything; a proxy in front that knows its clients can remove the headers \
-    Origin and Sec-Fetch-Site";
+const DETAIL: &str = "a web page may only make changes if it was served from this same address, \
+    using an IP address or localhost; a proxy that authenticates its clients can remove the \
+    Origin and Sec-Fetch-Site headers";
 
-/// Refuses what a page of another origin made a browser send, unless it only reads. Other clients
-/// send none of the headers by which browsers tell.
+/// Rejects cross-origin browser requests unless they are read-only. Other clients are unaffected,
+/// because they send neither `Origin` nor `Sec-Fetch-Site`.
 ///
-/// A page of this origin is one of a bare address or of `localhost`: any other name may belong to
-/// somebody who has it point here for the moment.
+/// An `Origin` is trusted only if its host is an IP address or `localhost`, because any other name
+/// could have been pointed at this server by DNS rebinding.
 ///
 /// # Errors
-/// The answer, with status 403.
+/// Returns a problem with status 403.
 pub fn check_origin(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<(), Problem> {
     let only_reads = [Method::GET, Method::HEAD, Method::OPTIONS].contains(method);
     let host = headers.get(HOST).and_then(|host| host.to_str().ok());
@@ -42,7 +42,7 @@ fn is_of(origin: &HeaderValue, host: &str) -> bool {
     authority.is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host))
 }
 
-/// Whether a host, with or without a port, is a number or `localhost`.
+/// Whether `host`, which may include a port, is an IP address or `localhost`.
 fn is_bare(host: &str) -> bool {
     let Ok(authority) = host.parse::<axum::http::uri::Authority>() else { return false };
     let name = authority.host();
@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_no_browser_or_has_a_page_of_this_very_address_passes() {
+    fn non_browser_and_same_origin_requests_are_allowed() {
         check(&Method::POST, &[], true);
         check(&Method::POST, &["host: kv.example.org", "content-type: text/plain"], true);
         check(&Method::POST, &["host: localhost", "sec-fetch-site: none"], true);
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn other_pages_change_nothing() {
+    fn cross_origin_requests_may_only_read() {
         let host = "host: localhost:8080";
         for origin in [
             "http://example.org",
@@ -103,7 +103,7 @@ mod tests {
             &[host, "sec-fetch-site: same-site"],
             &[host, "origin: http://localhost:8080", "origin: http://a"],
             &["origin: http://localhost:8080"],
-            // Names that somebody may have point here.
+            // Names that are open to DNS rebinding.
             &["host: example.org", "origin: http://example.org"],
             &["host: localhost.example.org", "origin: http://localhost.example.org"],
             &["host: 127.0.0.1.example:8080", "origin: http://127.0.0.1.example:8080"],

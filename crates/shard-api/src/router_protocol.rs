@@ -1,13 +1,13 @@
-//! Pure. What routers and servers say to each other over RESP, beside the commands of clients.
+//! Pure. The internal RESP commands and replies between routers and shards.
 //!
-//! On every connection the router begins with [`Hello`]. The server then refuses, rather than
-//! holds, what it cannot run because of where a key lives ([`Refusal`]), and goes on refusing that
-//! range on this connection until [`resume`]. Commands about all keys go around the ring in pieces
-//! ([`piece`]). Over a connection of its own the router learns with [`watch`] what the server
-//! claims ([`NodeView`]).
+//! A router opens every connection with [`Hello`]. From then on, if the shard cannot currently
+//! serve a key's range, it replies with a [`Refusal`] instead of holding the command, and keeps
+//! refusing that range on this connection until the router sends [`resume`]. Commands that span the
+//! keyspace traverse the ring in chunks ([`piece`]). On a dedicated connection, the router
+//! long-polls with [`watch`] for the ranges that the shard claims ([`NodeView`]).
 //!
-//! Another message is a row of kind `Node` in the table of commands (`resp::commands`), its words
-//! and its answer here, and the server's part in `kvnode::executor`.
+//! To add a message, add an internal command to the table in `resp::commands`, define its arguments
+//! and reply here, and implement it in `kvnode::executor`.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -22,31 +22,31 @@ use resp::{Command, Value};
 use ring::{Point, RangeMap, RingRange};
 use serde::{Deserialize, Serialize};
 
-/// From a server, unasked: it is about to end. Nothing more is to be sent on this connection; what
-/// was sent is answered, and then the router closes it.
+/// A push message announcing that the shard is shutting down. The router must send nothing more on
+/// this connection, and closes it after receiving the outstanding replies.
 pub const LEAVING: &[u8] = b">1\r\n$7\r\nLEAVING\r\n";
 
-/// The last word of a server on a connection: what it took is answered, and whatever else was sent
-/// is not applied.
+/// A shard's final message on a connection. It has replied to every command that it accepted, and
+/// has applied none of the others.
 pub const BYE: &[u8] = b">1\r\n$3\r\nBYE\r\n";
 
-/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3]]`: a router names the server that
-/// it means, and shows that it may talk to it. An empty token stands for none.
+/// `RINGKV.HELLO 1 ROUTER <cluster> <incarnation> [token [RESP3]]`: the handshake, in which a
+/// router authenticates and identifies the shard that it expects. An empty token means no token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Hello<'a> {
-    /// The cluster, as in the ring document.
+    /// The cluster ID from the ring document.
     pub cluster: &'a [u8],
-    /// The incarnation of the server's volume.
+    /// The incarnation of the shard's volume.
     pub incarnation: &'a [u8],
-    /// What servers with a token ask for.
+    /// The cluster's token, if shards require one.
     pub token: Option<&'a [u8]>,
-    /// Whether the router reads all RESP3 types. Older routers read only maps, and older servers
-    /// ignore the word.
+    /// Whether the router reads all RESP3 types. Older routers read only maps, and older shards
+    /// ignore this argument.
     pub reads_resp3: bool,
 }
 
 impl<'a> Hello<'a> {
-    /// The command.
+    /// Builds the command.
     pub fn command(&self) -> Command {
         let words = [b"RINGKV.HELLO", &b"1"[..], b"ROUTER", self.cluster, self.incarnation];
         let mut words = words.to_vec();
@@ -58,7 +58,7 @@ impl<'a> Hello<'a> {
         Command::new(&words)
     }
 
-    /// Reads the command; `None` for another version, and for who is no router.
+    /// Parses the command. Returns `None` unless it is a version 1 handshake from a router.
     pub fn parse(command: &'a Command) -> Option<Self> {
         let is_known = command.arg(1) == Some(b"1") && command.arg_is(2, "ROUTER");
         let (cluster, incarnation) = command.arg(3).zip(command.arg(4)).filter(|_| is_known)?;
@@ -67,50 +67,50 @@ impl<'a> Hello<'a> {
     }
 }
 
-/// The answer to an accepted [`Hello`].
+/// The reply to an accepted [`Hello`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Welcome {
-    /// Whether writes are answered after their fsync, so that reads had better not queue behind
-    /// them.
+    /// Whether writes are acknowledged only after their fsync. If so, the router should avoid
+    /// queueing reads behind them.
     pub answers_after_fsync: bool,
 }
 
 impl Welcome {
     const AFTER_FSYNC: &str = "OK ALWAYS";
 
-    /// The reply.
+    /// Builds the reply.
     pub const fn reply(self) -> Reply {
         if self.answers_after_fsync { Reply::Simple(Self::AFTER_FSYNC) } else { Reply::Ok }
     }
 
-    /// Reads the reply; every simple string is a welcome.
+    /// Parses the reply. Any simple string means that the handshake succeeded.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let text = reply.strip_prefix(b"+")?.strip_suffix(b"\r\n")?;
         Some(Self { answers_after_fsync: text == Self::AFTER_FSYNC.as_bytes() })
     }
 }
 
-/// Why a server did not run a command because of where its key lives. Nothing of it was applied.
+/// Why a shard cannot currently serve a command's key. No part of the command was applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The server serves nothing yet; why.
+    /// The shard is not serving yet, for the given reason.
     Loading(String),
-    /// The range is held, until a handoff is decided or its writers are let on again.
+    /// The range is frozen until a handoff is decided or its writes resume.
     Frozen(RingRange),
-    /// The server does not own the range.
+    /// The shard does not own the range.
     Moved {
-        /// Which range.
+        /// The affected range.
         range: RingRange,
-        /// The highest epoch known for it there; 0 where nothing is known.
+        /// The highest epoch that the shard knows for the range; 0 if it knows none.
         epoch: Epoch,
-        /// The name of the server that owned it at that epoch.
+        /// The name of the range's owner at that epoch.
         owner: Option<String>,
     },
 }
 
 impl Refusal {
-    /// The range that is refused on this connection from now on, so that no later command overtakes
-    /// the refused one. A server that serves nothing refuses the whole ring.
+    /// Returns the range that the shard now refuses on this connection, so that no later command
+    /// overtakes the refused one. A shard that is not serving refuses the whole ring.
     pub const fn range(&self) -> RingRange {
         match self {
             Self::Loading(_) => RingRange::FULL,
@@ -118,7 +118,7 @@ impl Refusal {
         }
     }
 
-    /// The error for a router, which sends the command again by it.
+    /// Returns the error text for a router, which parses it to decide how to retry.
     pub fn text_for_router(&self) -> Cow<'static, str> {
         match self {
             Self::Loading(why) => format!("LOADING {why}").into(),
@@ -130,13 +130,13 @@ impl Refusal {
         }
     }
 
-    /// The error for any other client. What is frozen is waited for, so its text is that of a wait
-    /// that took too long.
+    /// Returns the error text for a direct client. Such clients wait for a frozen range, so the
+    /// text for that case describes a timeout.
     pub fn text_for_client(&self) -> Cow<'static, str> {
         match self {
             Self::Loading(why) => format!("LOADING {why}").into(),
             Self::Frozen(_) => {
-                "TRYAGAIN the key's range is being handed over, or the key is being renamed; the \
+                "TRYAGAIN the key's range is being handed off, or the key is being renamed; the \
                  command was not applied"
                     .into()
             }
@@ -144,18 +144,18 @@ impl Refusal {
                 format!("MOVED key belongs to {owner}; connect to the router").into()
             }
             Self::Moved { owner: None, .. } => {
-                "MOVED key belongs to another server; connect to the router".into()
+                "MOVED key belongs to another shard; connect to the router".into()
             }
         }
     }
 
-    /// Whether an error reply with this text would be read as a refusal.
+    /// Whether a router would parse an error reply with this text as a refusal.
     pub fn is_one(text: &str) -> bool {
         // An error is sent as one line.
         Self::parse(format!("-{}\r\n", text.replace(['\r', '\n'], " ")).as_bytes()).is_some()
     }
 
-    /// Reads what a router was answered; `None` where it is an ordinary answer for the client.
+    /// Parses a shard's reply. Returns `None` if it is an ordinary reply for the client.
     pub fn parse(reply: &[u8]) -> Option<Self> {
         let line = reply.strip_prefix(b"-")?.strip_suffix(b"\r\n")?;
         let (code, rest) = std::str::from_utf8(line).ok()?.split_once(' ')?;
@@ -175,56 +175,50 @@ impl Refusal {
     }
 }
 
-/// `RINGKV.RESUME <start> <last>`: every command sent before a refusal of the range was seen is
-/// answered; commands on it may run again.
+/// Builds `RINGKV.RESUME <start> <last>`, which lets commands on the range run again. A router
+/// sends it once it has the replies to all commands that it sent before it saw the refusal.
 pub fn resume(range: RingRange) -> Command {
     let (start, last) = (range.start().to_string(), range.last().to_string());
     Command::new(&["RINGKV.RESUME", &start, &last])
 }
 
-/// The range that the first two words behind the name of a command are.
-///
-/// # Errors
-/// The text of the error reply.
+/// Parses the command's first two arguments as a range. An error is the text of the reply.
 pub fn parse_range(command: &Command) -> Result<RingRange, &'static str> {
     let point = |place| command.arg(place).and_then(parse_point);
     let range = point(1).zip(point(2)).and_then(|(start, last)| RingRange::new(start, last));
-    range.ok_or("ERR a range is two points of 32 hexadecimal digits, in order")
+    range.ok_or("ERR a range must be two points of 32 hexadecimal digits, in ascending order")
 }
 
 fn parse_point(text: &[u8]) -> Option<Point> {
     std::str::from_utf8(text).ok()?.parse().ok()
 }
 
-/// Where the options stand in a [`piece`].
+/// The index of the first option in a [`piece`] command.
 pub const PIECE_OPTIONS: usize = 4;
-/// The option of a flush that is of every database, and not of one.
+/// The option that makes a flush apply to all databases.
 pub const ALL_DATABASES: &str = "ALL";
 
-/// `<name> <start> <last> <limit> [options]`, where the name is RINGKV.COUNT, RINGKV.SCAN or
-/// RINGKV.FLUSH: work on the records of a range, about `limit` of them. Options are those of SCAN,
-/// and [`ALL_DATABASES`] for a flush.
+/// Builds `<name> <start> <last> <limit> [options]`, which processes about `limit` records of a
+/// range. The name is RINGKV.COUNT, RINGKV.SCAN or RINGKV.FLUSH. The options are those of SCAN, or
+/// [`ALL_DATABASES`] for a flush.
 pub fn piece(name: &str, range: RingRange, limit: usize, options: &[Bytes]) -> Command {
     let words = [range.start().to_string(), range.last().to_string(), limit.to_string()];
     let words = [name].into_iter().chain(words.iter().map(String::as_str)).map(str::as_bytes);
     Command::new(&words.chain(options.iter().map(|word| &word[..])).collect::<Vec<_>>())
 }
 
-/// The range and the limit of a [`piece`].
-///
-/// # Errors
-/// The text of the error reply.
+/// Parses the range and the limit of a [`piece`] command. An error is the text of the reply.
 pub fn parse_piece(command: &Command) -> Result<(RingRange, usize), &'static str> {
     Ok((parse_range(command)?, parse_count(command.arg(3).unwrap_or_default())?))
 }
 
-/// The first of the two elements that answer a [`piece`]: where to go on, null at the end of the
-/// range. The second one is the found keys, or how many were counted or removed.
+/// Builds the first element of the reply to a [`piece`]: the point to continue from, or null at the
+/// end of the range. The second element holds the keys found, or the number counted or removed.
 pub fn next_reply(next: Option<Point>) -> Reply {
     next.map_or(Reply::Null, |point| Reply::text(point.to_string()))
 }
 
-/// Reads the answer to a [`piece`]; `None` where it is none.
+/// Parses the reply to a [`piece`]. Returns `None` if it is malformed.
 pub fn parse_piece_reply(reply: Value) -> Option<(Option<Point>, Value)> {
     let Value::Array(Some(values)) = reply else { return None };
     let [next, found] = <[Value; 2]>::try_from(values).ok()?;
@@ -232,9 +226,9 @@ pub fn parse_piece_reply(reply: Value) -> Option<(Option<Point>, Value)> {
     Some((next, found))
 }
 
-/// `RINGKV.EXEC <number of keys> [<key> <version>]... [<number of words> <words>]...`: runs
-/// commands as one if every key has that version still. Answered with an array of their answers, or
-/// else with a null array.
+/// Builds `RINGKV.EXEC <key count> [<key> <version>]... [<argument count> <arguments>]...`, which
+/// runs the commands atomically if every watched key still has the given version. The reply is an
+/// array of their replies, or a null array if a version has changed.
 pub fn exec(transaction: &Transaction) -> Command {
     let Transaction { watched, commands, .. } = transaction;
     let n_watched = watched.len().to_string();
@@ -253,7 +247,7 @@ pub fn exec(transaction: &Transaction) -> Command {
     Command::new(&words)
 }
 
-/// The key by which a router has chosen the server of this frame.
+/// Returns the key that the router used to choose the shard for this frame.
 pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
     let command = Command::parse(frame)?;
     let command = parse_in(&command).map_or(command, |(_, command)| command);
@@ -265,7 +259,8 @@ pub fn routing_key(frame: &[u8]) -> Option<Bytes> {
     watched.or_else(|| commands.iter().find_map(first_key))
 }
 
-/// The first key of a command. A script without keys runs anywhere, and always where its text lies.
+/// Returns a command's first key. A script without keys can run on any shard, so it is routed by
+/// its first argument, which always selects the same one.
 pub fn first_key(command: &Command) -> Option<Bytes> {
     let spec = lookup(command.name())?;
     let is_first_word = spec.is_script() || spec.id == Id::RingkvRename;
@@ -273,7 +268,7 @@ pub fn first_key(command: &Command) -> Option<Bytes> {
     command.arg_bytes(place)
 }
 
-/// Reads what [`exec`] says; `None` where it is something else.
+/// Parses a command built by [`exec`]. Returns `None` if it is malformed.
 pub fn parse_exec(command: &Command) -> Option<Transaction> {
     let number = |place| usize::try_from(parse_integer(command.arg(place)?)?).ok();
     let (mut watched, mut commands) = (Vec::new(), Vec::new());
@@ -291,53 +286,53 @@ pub fn parse_exec(command: &Command) -> Option<Transaction> {
     Some(Transaction::new(watched, commands))
 }
 
-/// `RINGKV.IN <database> <words>...`: the command of this frame, in another database than 0.
+/// Wraps a frame in `RINGKV.IN <database> <arguments>...`, to run it in a database other than 0.
 pub fn in_database(frame: &Bytes, database: u8) -> Bytes {
     Command::frame_behind(&[b"RINGKV.IN", database.to_string().as_bytes()], frame)
 }
 
-/// The database and the command of [`in_database`]; `None` where it is something else.
+/// Unwraps a command built by [`in_database`]. Returns `None` for any other command.
 pub fn parse_in(command: &Command) -> Option<(u8, Command)> {
     let database = command.arg(1).filter(|_| command.name_is("RINGKV.IN"))?;
     let database = u8::try_from(parse_integer(database)?).ok()?;
     Some((database, command.part(2..command.len())?))
 }
 
-/// `RINGKV.WATCH <view>`: answered with the [`NodeView`], as JSON in a bulk string, as soon as it
-/// is another than this one, and within a second even if it is not.
+/// Builds the long poll `RINGKV.WATCH <view>`. The shard replies with its [`NodeView`] as JSON in a
+/// bulk string as soon as its view number differs from `view`, or after at most a second.
 pub fn watch(view: u64) -> Command {
     Command::new(&["RINGKV.WATCH", &view.to_string()])
 }
 
-/// The view that whoever sends [`watch`] knows; `None` where it is no number.
+/// Parses the view number of a [`watch`] command. Returns `None` if it is not a number.
 pub fn parse_watch(command: &Command) -> Option<u64> {
     parse_integer(command.arg(1)?).map(|view| u64::try_from(view).unwrap_or(0))
 }
 
-/// What a server tells routers of itself.
+/// The state that a shard reports to routers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NodeView {
-    /// This server.
+    /// The shard's name and incarnation.
     pub server: Server,
-    /// The number of this view; it grows with each change and starts anew with the process.
+    /// The view number, which increases with each change and resets when the process restarts.
     pub view: u64,
-    /// The ring epoch recorded.
+    /// The epoch of the recorded ring document.
     pub ring_epoch: Epoch,
-    /// Whether it serves at all.
+    /// Whether the shard is serving.
     pub admitted: bool,
-    /// What it claims.
+    /// The ranges that the shard claims to own.
     #[serde(rename = "arcs")]
     pub ranges: RangeMap<Claim>,
-    /// Whether it takes commands for other databases than 0; releases before do not.
+    /// Whether the shard supports databases other than 0. Older releases do not.
     #[serde(default)]
     pub takes_databases: bool,
-    /// What it has stored.
+    /// The amount of data stored.
     #[serde(default)]
     pub stored: Stored,
-    /// The results of its key lookups, up to a few seconds old.
+    /// Key lookup counters, up to a few seconds old.
     #[serde(default)]
     pub lookups: Lookups,
-    /// Its followers.
+    /// The state of the shard's followers.
     #[serde(default)]
     pub replication: Replication,
     /// Renames that a router should finish, because their own router may have died.
@@ -345,7 +340,7 @@ pub struct NodeView {
     pub abandoned_renames: Vec<Rename>,
 }
 
-/// The results of key lookups since a server started.
+/// Key lookup counters since the shard's process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lookups {
     /// Keys that read commands have found.
@@ -367,14 +362,14 @@ impl AddAssign for Lookups {
 /// The followers of a shard's leader. A shard with one replica has none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Replication {
-    /// Followers that keep up with the leader.
+    /// Followers that are in sync with the leader.
     pub followers: u8,
     /// Followers that are certain to have every acknowledged write.
     pub quorum_followers: u8,
 }
 
 impl Replication {
-    /// What holds for both shards.
+    /// Returns the minimum of each count, which holds for both shards.
     #[must_use]
     pub fn weakest(self, other: Self) -> Self {
         Self {
@@ -384,10 +379,10 @@ impl Replication {
     }
 }
 
-/// What is stored, by the last count.
+/// The amount of stored data at the last count.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stored {
-    /// The live keys of each database, and how many of them expire some day.
+    /// For each database, the number of live keys and the number of those with a TTL.
     pub databases: BTreeMap<u8, (u64, u64)>,
     /// Bytes of keys and values.
     pub bytes: u64,
@@ -403,12 +398,12 @@ impl AddAssign<&Self> for Stored {
     }
 }
 
-/// A server's claim to a range.
+/// A shard's claim to own a range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
-    /// Since which epoch it owns the range.
+    /// The epoch at which the shard acquired the range.
     pub epoch: Epoch,
-    /// Whether commands on it are held until a handoff is decided.
+    /// Whether commands on the range are held until a handoff is decided.
     pub frozen: bool,
 }
 

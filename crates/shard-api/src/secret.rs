@@ -1,4 +1,5 @@
-//! Shell. Tokens and passwords: never shown, compared in constant time, read from files.
+//! Shell. Tokens and passwords, which are read from files, compared in constant time, and never
+//! logged.
 
 use std::fmt;
 use std::fs::File;
@@ -11,76 +12,73 @@ use resp::redis::PasswordCheck;
 use shell::text::{self, BOM, Encoding};
 use subtle::ConstantTimeEq as _;
 
-/// The longest secret.
+/// The maximum length of a secret, in bytes.
 pub const MAX_SECRET_BYTES: usize = 512;
-/// The longest file of a secret: it may be in UTF-16, and end with blank lines.
+/// The maximum size of a secret's file, which allows for UTF-16 and trailing blank lines.
 const MAX_FILE_BYTES: usize = 8 * MAX_SECRET_BYTES;
 
-/// A token or a password. It has no text of its own, so that no log can show it.
+/// A token or password. It has no `Display`, and its `Debug` is redacted, so it cannot be logged.
 #[derive(Clone)]
 pub struct Secret(Arc<[u8]>);
 
-/// A secret in a file that may change, as a mounted Secret of Kubernetes does.
+/// A secret in a file that may change at run time, such as a mounted Kubernetes Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretFile(PathBuf);
 
 impl SecretFile {
-    /// The file at this path.
-    ///
-    /// # Errors
-    /// It holds no secret now.
+    /// Uses the secret in the file at `path`. Fails if the file has no valid secret right now.
     pub fn new(path: PathBuf) -> Result<Self, SecretError> {
         Secret::read(&path)?;
         Ok(Self(path))
     }
 
-    /// What a password is worth that a client has given, by what the file holds now.
+    /// Checks a client's password against the file's current contents.
     pub fn check(&self, given: &[u8]) -> PasswordCheck {
         match Secret::read(&self.0) {
             Ok(secret) if secret.is(given) => PasswordCheck::Right,
             Ok(_) => PasswordCheck::Wrong,
             Err(error) => {
-                tracing::warn!(%error, "clients cannot log in");
+                tracing::warn!(%error, "cannot authenticate clients");
                 PasswordCheck::Unknown
             }
         }
     }
 }
 
-/// Who may talk to a server or a router; nothing is asked for, unless told otherwise.
+/// The credentials that a shard or router requires. By default it requires none.
 #[derive(Clone, Debug, Default)]
 pub struct Access {
-    /// What coordinator, servers and routers show each other.
+    /// The token with which the coordinator, shards and routers authenticate to each other.
     pub token: Option<Secret>,
-    /// What clients give.
+    /// The password that clients must provide.
     pub password: Option<SecretFile>,
 }
 
 impl Access {
-    /// Whether this is the token, or none is asked for.
+    /// Whether `given` matches the token, or no token is required.
     pub fn admits(&self, given: Option<&[u8]>) -> bool {
         self.token.as_ref().is_none_or(|token| given.is_some_and(|given| token.is(given)))
     }
 
-    /// What a client's password is worth.
+    /// Checks a client's password. Any password is accepted if none is configured.
     pub fn check_password(&self, given: &[u8]) -> PasswordCheck {
         self.password.as_ref().map_or(PasswordCheck::Right, |password| password.check(given))
     }
 }
 
-/// What stands behind `Bearer` in the value of an Authorization header.
+/// Extracts the bearer token from an Authorization header value.
 pub fn bearer(authorization: &[u8]) -> Option<&[u8]> {
     credentials(authorization, "Bearer")
 }
 
-/// What stands behind the name of this scheme in the value of an Authorization header.
+/// Extracts the credentials from an Authorization header value, if it uses `scheme`.
 pub fn credentials<'a>(authorization: &'a [u8], scheme: &str) -> Option<&'a [u8]> {
     let (name, rest) = authorization.split_at_checked(scheme.len())?;
     let rest = rest.strip_prefix(b" ")?;
     name.eq_ignore_ascii_case(scheme.as_bytes()).then(|| rest.trim_ascii())
 }
 
-/// Why there is no secret.
+/// Why a secret is invalid or cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 pub struct SecretError(String);
@@ -89,7 +87,7 @@ fn too_long() -> SecretError {
     SecretError(format!("it is longer than {MAX_SECRET_BYTES} bytes"))
 }
 
-/// Removes byte order marks, and the white space that they hid from trimming.
+/// Strips leading byte order marks and any whitespace that follows them.
 fn without_bom(mut bytes: &[u8]) -> &[u8] {
     while let Some(rest) = bytes.strip_prefix(BOM.as_bytes()) {
         bytes = rest.trim_ascii_start();
@@ -98,10 +96,10 @@ fn without_bom(mut bytes: &[u8]) -> &[u8] {
 }
 
 impl Secret {
-    /// These bytes without the white space around them.
+    /// Creates a secret from `bytes`, trimming surrounding whitespace.
     ///
     /// # Errors
-    /// Nothing is left, it is too long, or it could not be sent in an HTTP header.
+    /// Fails if the result is empty, too long, or not valid in an HTTP header.
     pub fn new(bytes: &[u8]) -> Result<Self, SecretError> {
         let bytes = bytes.trim_ascii();
         if without_bom(bytes).is_empty() {
@@ -111,26 +109,26 @@ impl Secret {
             return Err(too_long());
         }
         if bytes.iter().any(u8::is_ascii_control) {
-            let why = "it has a control character in it, such as the end of a line";
+            let why = "it contains a control character, such as a line break";
             return Err(SecretError(why.to_owned()));
         }
         Ok(Self(bytes.into()))
     }
 
-    /// The password in a file, as an editor shows it: UTF-16 is converted to UTF-8, and a byte
-    /// order mark is dropped.
+    /// Reads a password from a file as an editor would show it: UTF-16 is converted to UTF-8, and a
+    /// byte order mark is dropped.
     ///
     /// # Errors
-    /// It cannot be read, or is no secret.
+    /// Fails if the file cannot be read or does not contain a valid secret.
     pub fn read(path: &Path) -> Result<Self, SecretError> {
         Self::read_token(path).map(|secret| Self(without_bom(&secret.0).into()))
     }
 
-    /// As [`Secret::read`], but keeps a UTF-8 byte order mark. Older releases take the mark for a
+    /// Like [`Secret::read`], but keeps a UTF-8 byte order mark. Older releases treat the mark as
     /// part of the token, and expect it from their peers during a rolling upgrade.
     ///
     /// # Errors
-    /// It cannot be read, or is no secret.
+    /// Fails if the file cannot be read or does not contain a valid secret.
     pub fn read_token(path: &Path) -> Result<Self, SecretError> {
         let mut bytes = Vec::new();
         let read = File::open(path)
@@ -147,21 +145,21 @@ impl Secret {
                 return Err(SecretError(format!("cannot read the secret in {shown}: {error}")));
             }
         };
-        secret.map_err(|why| SecretError(format!("the secret in {shown} is refused: {why}")))
+        secret.map_err(|why| SecretError(format!("the secret in {shown} is invalid: {why}")))
     }
 
-    /// Whether it is this one. How long that takes tells nothing but the lengths. A byte order
-    /// mark is ignored on both sides, because some clients send their file as it is.
+    /// Compares `given` with the secret in constant time, which leaks only the lengths. A byte
+    /// order mark is ignored on both sides, because some clients send their file verbatim.
     pub fn is(&self, given: &[u8]) -> bool {
         without_bom(&self.0).ct_eq(without_bom(given)).into()
     }
 
-    /// For whoever sends it to somebody.
+    /// Returns the secret's bytes, for sending to a peer.
     pub fn reveal(&self) -> &[u8] {
         &self.0
     }
 
-    /// `Bearer <secret>`, which no log shows either.
+    /// Returns the header value `Bearer <secret>`, marked as sensitive so that it is not logged.
     pub fn bearer(&self) -> HeaderValue {
         let mut value = HeaderValue::from_bytes(&[b"Bearer ", &*self.0].concat())
             .unwrap_or_else(|_| unreachable!("a secret has no control characters"));
@@ -189,7 +187,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_secret_is_what_stands_between_white_space() {
+    fn a_secret_is_trimmed_and_validated() {
         let longest = [b'x'; MAX_SECRET_BYTES];
         for (text, expected) in [(&b"abc"[..], &b"abc"[..]), (b" a b\xc3\xa9c\n", b"a b\xc3\xa9c")]
         {
@@ -208,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_are_those_of_their_scheme() {
+    fn credentials_require_a_matching_scheme() {
         assert_eq!(bearer(b"Bearer abc"), Some(&b"abc"[..]));
         assert_eq!(bearer(b"bearer  abc "), Some(&b"abc"[..]));
         assert_eq!(credentials(b"Basic abc", "Basic"), Some(&b"abc"[..]));
@@ -229,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_within_bounds() {
+    fn the_size_of_a_secret_file_is_limited() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("token");
         let error = Secret::read(&path).expect_err("no file");
@@ -239,7 +237,7 @@ mod tests {
             Secret::read(&path)
         };
         assert!(read(b"abc\n").is_ok_and(|secret| secret.is(b"abc")));
-        let error = read(b"\n").expect_err("nothing in it");
+        let error = read(b"\n").expect_err("an empty secret");
         assert!(error.to_string().contains("it is empty"), "{error}");
         let padded = |n: usize| [b"x".to_vec(), vec![b'\n'; n]].concat();
         assert!(read(&padded(MAX_FILE_BYTES - 1)).is_ok_and(|secret| secret.is(b"x")));
@@ -254,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_is_what_an_editor_shows() {
+    fn a_password_file_is_decoded_like_a_text_file() {
         for encoding in [Encoding::Utf8, Encoding::Utf16Le, Encoding::Utf16Be] {
             for password in ["sésame", &"x".repeat(MAX_SECRET_BYTES)] {
                 for (start, end) in [("", ""), (BOM, ""), (BOM, "\r\n"), (BOM, " \r\n\r\n\r\n")] {
@@ -279,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_is_read_anew() {
+    fn a_password_file_is_reread_for_every_check() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("password");
         assert!(SecretFile::new(path.clone()).is_err());

@@ -10,12 +10,12 @@ use shell::drain::DrainToken;
 
 use crate::{Problem, check_origin};
 
-/// [`net::http::serve`] until the drain starts, behind [`check_origin`].
+/// Runs [`net::http::serve`] behind [`check_origin`] until the drain starts.
 pub async fn serve(listener: TcpListener, routes: Router, drain: DrainToken) {
     net::http::serve(listener, routes.layer(from_fn(refuse_foreign_pages)), drain.signaled()).await;
 }
 
-/// The same for [`net::http::serve_writes`].
+/// Runs [`net::http::serve_writes`] behind [`check_origin`] until the drain starts.
 pub async fn serve_writes(listener: TcpListener, routes: Router, drain: DrainToken) {
     let routes = routes.layer(from_fn(refuse_foreign_pages));
     net::http::serve_writes(listener, routes, drain.signaled()).await;
@@ -26,7 +26,7 @@ async fn refuse_foreign_pages(request: Request, next: Next) -> Result<Response, 
     Ok(next.run(request).await)
 }
 
-/// As `application/problem+json` (RFC 9457).
+/// Encodes the problem as `application/problem+json` (RFC 9457).
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
         let status = StatusCode::from_u16(self.status);

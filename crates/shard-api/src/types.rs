@@ -1,7 +1,7 @@
-//! Pure. Requests and answers of a node's administration API, as JSON over HTTP.
+//! Pure. The JSON requests and responses of a shard's admin API, served under `/admin/v1`.
 //!
-//! Paths are under `/admin/v1`. Every change has one head, [`Request`]: the coordinator's term and
-//! the volume that it is for.
+//! Every change is wrapped in a [`Request`], which carries the coordinator's term and the
+//! incarnation of the volume that it is meant for.
 
 mod copy;
 mod host;
@@ -23,56 +23,58 @@ use ring::{NEWEST_FORMAT, RangeMap, RangeSet, RingDocument};
 use serde::{Deserialize, Serialize};
 pub use tag_migration::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
-/// `GET /state`: everything that a coordinator plans from.
+/// The response to `GET /state`: everything that the planner needs to know about a shard.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct NodeState {
-    /// The cluster whose volume this is.
+    /// The cluster that the volume belongs to.
     pub cluster: ClusterId,
-    /// This server.
+    /// The shard's name and incarnation.
     pub server: Server,
     /// The highest coordinator term seen.
     pub term: u64,
-    /// The epoch of the ring document that is durably recorded; 0 before the first.
+    /// The epoch of the persisted ring document; 0 if there is none yet.
     pub ring_epoch: Epoch,
-    /// The newest format of ring documents that it reads.
+    /// The newest ring document format that the shard can read.
     #[serde(default = "first_ring_format")]
     pub ring_format: u32,
-    /// Whether it may serve: recovered, admitted by its own read of the ring document.
+    /// Whether the shard may serve: it has recovered, and has itself read a ring document that
+    /// admits it.
     pub admitted: bool,
-    /// Why it is not admitted.
+    /// Why the shard is not admitted.
     pub admission_error: Option<String>,
-    /// What of its stored data could not be read since its start, and what to do; the latest.
+    /// The most recent error reading stored data since the process started, with its remedy.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub read_error: Option<String>,
-    /// The ring epoch at which it retired.
+    /// The ring epoch at which the shard retired.
     pub retired: Option<Epoch>,
-    /// Whether it has taken the one bootstrap grant of its life.
+    /// Whether the shard has accepted its one-time bootstrap grant.
     pub granted: bool,
-    /// What it owns and since which epoch, frozen ranges included.
+    /// The ranges it owns, including frozen ones, with the epoch at which it acquired each.
     pub owned: RangeMap<Epoch>,
-    /// Ranges that it has given away: the epoch and to whom. Kept until a later epoch replaces it.
+    /// The ranges it has handed off, with epoch and target. Kept until a later epoch replaces them.
     pub given: RangeMap<Given>,
-    /// Ranges that it refuses below an epoch.
+    /// The fenced ranges, each with the epoch below which the shard rejects it.
     pub fences: RangeMap<Epoch>,
-    /// The highest epoch of anything on its disk.
+    /// The highest epoch in any of its persisted state.
     pub highest_epoch: Epoch,
-    /// Handoffs that are not finished on both sides, and the latest finished ones.
+    /// All unfinished handoffs and the most recently finished ones.
     pub handoffs: Vec<HandoffStatus>,
-    /// Free bytes on the volume, without the reserve.
+    /// Free bytes on the volume, excluding the reserve.
     pub disk_free_bytes: u64,
-    /// The peer addresses that it was last told, by server name.
+    /// The peer addresses it last received, by shard name.
     pub peers: BTreeMap<String, String>,
-    /// The bound on its streams that it was last told.
+    /// The handoff rate limit it last received.
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// What servers read that do not say.
+/// The default for older shards that do not report a format.
 const fn first_ring_format() -> u32 {
     1
 }
 
 impl NodeState {
-    /// What follows from a node's record alone; progress, addresses and the disk are not in it.
+    /// Builds the state from persisted decisions. Live progress, peers and disk space are left
+    /// empty.
     pub fn of(decisions: &Decisions, admitted: bool) -> Self {
         let mut handoffs: Vec<_> = decisions.handoffs().iter().collect();
         handoffs.sort_by_key(|(_, handoff)| handoff.order);
@@ -99,25 +101,25 @@ impl NodeState {
     }
 }
 
-/// One handoff as one of its two sides sees it.
+/// The status of a handoff as seen by one of its two shards.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct HandoffStatus {
-    /// Its name.
+    /// The handoff's ID.
     pub id: HandoffId,
-    /// Which side this node is.
+    /// Which side the reporting shard is on.
     pub role: Role,
-    /// The other side.
+    /// The shard on the other side.
     pub peer: Server,
-    /// What moves.
+    /// The ranges being moved.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
-    /// The epoch at which the target will own it.
+    /// The epoch at which the target will own the ranges.
     pub epoch: Epoch,
-    /// How far it is.
+    /// The phase on this side.
     pub phase: Phase,
-    /// Whether both sides are known here to be done; such an entry no longer binds anybody.
+    /// Whether this shard knows that both sides are done, so the handoff no longer blocks others.
     pub finished: bool,
-    /// Records of live keys moved: at the target each key counts once, however often it was sent.
+    /// Live keys moved. The target counts each key once, even if it was sent several times.
     pub keys_moved: u64,
     /// Estimate of the keys to move, counted by the source at the start.
     pub keys_total: u64,
@@ -125,22 +127,22 @@ pub struct HandoffStatus {
     pub bytes_moved: u64,
     /// Estimate of the bytes to move.
     pub bytes_total: u64,
-    /// The last trouble on the way, if it is still there.
+    /// The most recent error, unless it has been resolved.
     pub error: Option<String>,
 }
 
-/// Which side of a handoff.
+/// A shard's side in a handoff.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Role {
-    /// Gives.
+    /// Hands off the ranges.
     Source,
-    /// Receives.
+    /// Receives the ranges.
     Target,
 }
 
 impl HandoffStatus {
-    /// What follows from the record of a handoff alone.
+    /// Builds the status from a persisted handoff record, without live progress.
     pub fn of(id: HandoffId, handoff: &Handoff) -> Self {
         Self {
             id,
@@ -159,11 +161,11 @@ impl HandoffStatus {
     }
 }
 
-/// How far a handoff is, on either side.
+/// The phase of a handoff on one of its sides.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Phase {
-    /// Target: accepted, applying what comes.
+    /// Target: has accepted the handoff and is applying incoming records.
     Receiving,
     /// Source: streaming, still serving.
     Copying,
@@ -173,9 +175,9 @@ pub enum Phase {
     Owned,
     /// Source: knows that the target owns the ranges.
     Given,
-    /// Source: given up before the freeze.
+    /// Source: has abandoned the handoff and keeps the ranges.
     Dropped,
-    /// Target: will never own by this handoff.
+    /// Target: will never take ownership through this handoff.
     Refused,
 }
 
@@ -193,87 +195,88 @@ impl From<Side> for Phase {
     }
 }
 
-/// `POST /change`: a change that a coordinator asks for, of one volume.
+/// The body of `POST /change`: a coordinator's request to one volume.
 ///
-/// A request goes to an address. Whatever volume is there carries it out only where it is the one
-/// that is meant, and no coordinator of a higher term has asked it for anything.
+/// Addresses are reused, so a shard applies the change only if the incarnation matches its own and
+/// it has not seen a higher term.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Request {
     /// The coordinator's term.
     pub term: u64,
-    /// The volume that it is for, as the coordinator saw it when it planned.
+    /// The incarnation that the coordinator observed when it planned the change.
     pub incarnation: Incarnation,
-    /// What to do.
+    /// The change to apply.
     pub change: Change,
 }
 
 impl Request {
-    /// What decides whether it is carried out at all.
+    /// Returns the fields that determine whether the shard accepts the request.
     pub const fn head(&self) -> Head {
         Head { term: self.term, incarnation: self.incarnation }
     }
 }
 
-/// What a coordinator may ask for.
+/// A change that a coordinator can request from a shard.
 #[derive(Clone, Debug, PartialEq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Change {
-    /// Nothing but to record the term.
+    /// Record the term and nothing else.
     Term,
-    /// Record this document durably. Refused where its epoch is below the recorded one.
+    /// Persist this ring document. Rejected if its epoch is below the recorded one.
     Ring(RingDocument),
-    /// Own these empty ranges. At epoch 1 once in a life (bootstrap); later only after an accepted
-    /// loss, at the epoch of a fence that every living server has recorded.
+    /// Take ownership of these ranges, with no data. This happens once at epoch 1 (bootstrap), and
+    /// later only after an accepted loss, at the epoch of a fence that all live shards have
+    /// recorded.
     Grant {
-        /// What to own.
+        /// The ranges to own.
         #[serde(rename = "arcs")]
         ranges: RangeSet,
-        /// Since which epoch.
+        /// The epoch at which ownership starts.
         epoch: Epoch,
-        /// The epoch of the ring document that it follows from; refused where another is recorded.
+        /// The ring epoch that the grant is based on. It must match the shard's recorded one.
         ring_epoch: Epoch,
     },
-    /// Refuse these ranges below this epoch; only where the node owns no point of them.
+    /// Reject these ranges below this epoch. Allowed only if the shard owns no part of them.
     Fence {
-        /// Which ranges.
+        /// The ranges to fence.
         #[serde(rename = "arcs")]
         ranges: RangeSet,
-        /// Below which epoch.
+        /// The lowest epoch that is still accepted.
         epoch: Epoch,
     },
-    /// Be the target of a handoff (step 1 of the protocol).
+    /// Become the target of a handoff (step 1 of the protocol).
     Receive {
-        /// The handoff.
+        /// The handoff's ID.
         id: HandoffId,
-        /// Who gives, what, and at which epoch it is owned here.
+        /// The source, the ranges, and the epoch at which this shard will own them.
         terms: Terms,
     },
-    /// Be the source of a handoff that the target has accepted (step 2).
+    /// Become the source of a handoff that the target has accepted (step 2).
     Give {
-        /// The handoff.
+        /// The handoff's ID.
         id: HandoffId,
-        /// Who receives, what, and at which epoch it is owned there.
+        /// The target, the ranges, and the epoch at which the target will own them.
         terms: Terms,
     },
-    /// To the source: drop the handoff where it still may be dropped, else ask the target to
-    /// decide; a source whose target is declared dead keeps the ranges. To the target, where the
-    /// source is not known to have begun: refuse it.
+    /// Cancel a handoff. A source drops it if that is still possible, and otherwise asks the target
+    /// to decide; if the target is marked dead, the source keeps the ranges. A target refuses the
+    /// handoff, provided that the source is not known to have started it.
     Cancel {
-        /// The handoff.
+        /// The handoff's ID.
         id: HandoffId,
     },
-    /// Own nothing from this ring epoch on (`RETIRED`). Refused while it owns something, has an
-    /// unfinished handoff, or holds records that it gave and has not deleted.
+    /// Own no ranges from this ring epoch on (`RETIRED`). Rejected while the shard owns a range,
+    /// has an unfinished handoff, or has not yet deleted the records that it handed off.
     Retire {
-        /// The committed ring epoch without this server.
+        /// The epoch of the committed ring that no longer includes this shard.
         ring_epoch: Epoch,
     },
-    /// Learn where the other servers are now, and how fast to move data.
+    /// Update the other shards' addresses and the handoff rate limit.
     Peers(Peers),
 }
 
 impl Change {
-    /// What it is called in logs.
+    /// Returns the name used in logs.
     pub const fn name(&self) -> &'static str {
         match self {
             Self::Term => "term",
@@ -289,44 +292,42 @@ impl Change {
     }
 }
 
-/// Where the other servers are, and how fast to move data.
+/// The addresses and the rate limit that a shard uses for handoffs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Peers {
-    /// Peer address (`host:port`) by server name.
+    /// Peer address (`host:port`) by shard name.
     pub addresses: BTreeMap<String, String>,
-    /// Bound on the bytes a second that a source streams, over all its handoffs; `None` is none.
+    /// The rate limit across all of a source's handoffs, in bytes per second; `None` for no limit.
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// Records from which it is estimated how many there are: right to about two in a hundred.
+/// The number of records sampled for an estimate, which makes it accurate to about 2%.
 pub const SAMPLED_RECORDS: u64 = 2_000;
 
-/// `POST /count`: count what is on disk in these ranges.
+/// The body of `POST /count`, which counts the records stored in a set of ranges.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct CountRequest {
-    /// Which ranges.
+    /// The ranges to count.
     #[serde(rename = "arcs")]
     pub ranges: RangeSet,
-    /// About so many records, so that the answer comes soon; the rest is asked for anew. `None` is
-    /// all of them.
+    /// Stop after about this many records, to bound the response time. `None` counts all records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub records_max: Option<u64>,
 }
 
-/// The answer: what was counted, and where nothing was.
+/// The response to `POST /count`, which may cover only part of the requested ranges.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct Counted {
-    /// What was counted.
+    /// The totals for the part that was counted.
     #[serde(flatten)]
     pub count: Count,
-    /// The ranges that are still to be counted.
+    /// The ranges that remain to be counted.
     #[serde(default, skip_serializing_if = "RangeSet::is_empty")]
     pub rest: RangeSet,
 }
 
 impl Counted {
-    /// What is in these ranges, of which only a part may have been counted: keys lie evenly on the
-    /// ring, so what the part holds is taken for its share.
+    /// Extrapolates a partial count to all of `ranges`, assuming uniformly distributed keys.
     pub fn extrapolated(&self, ranges: &RangeSet) -> Count {
         let seen_share = ranges.subtract(&self.rest).share();
         if self.rest.is_empty() || seen_share <= 0.0 {
@@ -339,7 +340,7 @@ impl Counted {
     }
 }
 
-/// What is on disk in some ranges.
+/// The amount of data stored in a set of ranges.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     /// Live keys: neither expired nor deleted.
@@ -358,49 +359,48 @@ impl AddAssign for Count {
     }
 }
 
-/// The answer to an accepted change.
+/// The empty response to an accepted change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Accepted {}
 
-/// The answer to a refused or failed request (HTTP status 4xx or 5xx), as
-/// `application/problem+json` (RFC 9457).
+/// The body of a 4xx or 5xx response, sent as `application/problem+json` (RFC 9457).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{title}: {detail}")]
 pub struct Problem {
     /// The HTTP status.
     pub status: u16,
-    /// What kind of refusal, in a few words that stay the same.
+    /// A short, stable name for the kind of error.
     pub title: String,
-    /// What happened and what to do.
+    /// What happened and how to resolve it.
     pub detail: String,
 }
 
 impl Problem {
-    /// With this HTTP status.
+    /// Creates a problem with the given HTTP status.
     pub fn new(status: u16, title: &str, detail: impl Into<String>) -> Self {
         Self { status, title: title.to_owned(), detail: detail.into() }
     }
 }
 
-/// Where one server is reached.
+/// The addresses of one shard, each as `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerAddresses {
-    /// Data: RESP, `host:port`.
+    /// The RESP address, for data commands.
     pub resp: String,
-    /// Health, metrics, administration: HTTP, `host:port`.
+    /// The HTTP address, for health checks, metrics and the admin API.
     pub http: String,
-    /// Handoff streams, `host:port`.
+    /// The address for handoff streams.
     pub peer: String,
 }
 
-/// What a router must know: the ring document and where the servers are.
+/// The committed ring document and the shards' addresses, which routers need for routing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Membership {
-    /// Grows with each change, within one life of who publishes it.
+    /// Increases with each change, and resets when the publisher restarts.
     pub generation: u64,
     /// The committed ring document.
     pub document: RingDocument,
-    /// Addresses by server name, of members and of leavers that still own something.
+    /// Addresses by shard name, for members and for leaving shards that still own ranges.
     pub servers: BTreeMap<String, ServerAddresses>,
 }
 

@@ -1,4 +1,4 @@
-//! Shell. The memory and processor time of this process, for INFO.
+//! Shell. Reads the memory and CPU usage of this process, for INFO.
 
 use std::fs;
 use std::time::Duration;
@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn usage_is_read_from_the_files_of_linux() {
+    fn usage_is_parsed_from_proc_files() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194304 91 0 0 0 200 50 0 0 20 0 1 0";
         let usage = parse(stat, "VmHWM:\t 9 kB\nVmRSS:\t    2 kB\n", "MemTotal:   4 kB\n").unwrap();
         assert_eq!((usage.resident_bytes, usage.system_bytes), (2_048, 4_096));

@@ -1,4 +1,4 @@
-//! Pure. Decides from the results of polling a replica process that it hangs.
+//! Pure. Detects a hung replica process from the results of polling it.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use net::http::HttpError;
 
 use crate::ClientError;
 
-/// How long a replica process may leave requests unanswered before it is killed.
+/// How long requests to a replica process may keep timing out before it is killed.
 pub const MAX_UNRESPONSIVE: Duration = Duration::from_secs(60);
 
 /// Adds up consecutive timeouts. It reads no clock, so a pause of the polling process, such as a
@@ -17,10 +17,10 @@ pub struct Watchdog {
 }
 
 impl Watchdog {
-    /// Takes the error of the latest request, if any, and returns whether to kill the process.
+    /// Records the latest request's error, if any, and returns whether to kill the process.
     ///
-    /// Any result but a timeout resets it. A replica listens only once it has recovered its store,
-    /// so a long recovery shows as refused connections.
+    /// Any result other than a timeout resets the watchdog. A replica listens only after it has
+    /// recovered its store, so a long recovery appears as refused connections.
     pub fn observe(&mut self, error: Option<&ClientError>) -> bool {
         let before = std::mem::take(&mut self.unresponsive);
         let Some(ClientError::Unreachable { cause: HttpError::Timeout(timeout), .. }) = error
@@ -44,7 +44,7 @@ mod tests {
         let error = |cause| ClientError::Unreachable { address: String::new(), cause };
         let timeout = error(HttpError::Timeout(MAX_UNRESPONSIVE / 3));
         let refused = error(HttpError::Unreachable("connection refused".into()));
-        // The requests after which it is killed; `t` is a timeout, `r` a refusal, `.` an answer.
+        // Returns the indices that cause a kill: `t` is a timeout, `r` a refusal, `.` a response.
         let kills = |results: &str| -> Vec<usize> {
             let mut watchdog = Watchdog::default();
             let kills = results.match_indices(|result| match result {

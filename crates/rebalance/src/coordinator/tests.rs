@@ -11,10 +11,9 @@ mod nodes;
 
 use nodes::Nodes;
 
-/// How long anything in these tests may take.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// Until ownership equals the ring document and the document is what is wanted.
+/// Waits until the cluster has converged on the desired members.
 async fn settled(coordinator: &Coordinator) -> Arc<Status> {
     let is_settled = |status: &Status| {
         let members = status.servers.iter().filter(|one| one.role == ServerRole::Member);
@@ -30,11 +29,11 @@ async fn status_with(coordinator: &Coordinator, fits: impl Fn(&Status) -> bool) 
     let found = tokio::time::timeout(PATIENCE, status.wait_for(|status| fits(status))).await;
     match found {
         Ok(status) => Arc::clone(&status.unwrap()),
-        Err(_) => panic!("it never came to that: {:#?}", coordinator.status()),
+        Err(_) => panic!("timed out waiting for the status: {:#?}", coordinator.status()),
     }
 }
 
-/// Servers `kv-0` and so on with a first ring.
+/// Starts a bootstrapped cluster of shards named `kv-0`, `kv-1`, and so on.
 async fn cluster(servers: usize) -> (Nodes, Coordinator) {
     let nodes = Nodes::new();
     let names: Vec<String> = (0..servers).map(|number| format!("kv-{number}")).collect();
@@ -48,7 +47,7 @@ async fn cluster(servers: usize) -> (Nodes, Coordinator) {
 }
 
 #[tokio::test]
-async fn a_first_ring_is_made_once_every_first_member_answers() {
+async fn the_ring_is_created_once_all_initial_members_respond() {
     let nodes = Nodes::new();
     nodes.start("kv-0").await;
     let coordinator = nodes.coordinator(&["kv-0", "kv-1"]).await;
@@ -68,7 +67,7 @@ async fn a_first_ring_is_made_once_every_first_member_answers() {
 }
 
 #[tokio::test]
-async fn servers_come_and_go() {
+async fn shards_can_be_added_and_removed() {
     let (nodes, coordinator) = cluster(3).await;
     nodes.scale(&coordinator, 5).await.unwrap();
     let status = settled(&coordinator).await;
@@ -107,7 +106,7 @@ async fn the_status_is_not_converged_once_a_change_is_accepted() {
     let (old_status, old_wish) = (coordinator.status(), coordinator.shared.wish.borrow().clone());
     coordinator.set_replicas(2).unwrap();
     assert_eq!(coordinator.status().state, ClusterState::Moving);
-    // As a round does that began before the change.
+    // Simulate a round that started before the change.
     coordinator.shared.publish_status(Status::clone(&old_status), &old_wish);
     assert_eq!(coordinator.status().state, ClusterState::Moving);
     let status = status_with(&coordinator, |it| it.state == ClusterState::Converged).await;
@@ -132,7 +131,7 @@ async fn nothing_is_written_once_converged() {
 }
 
 #[tokio::test]
-async fn another_coordinator_goes_on_where_one_was_stopped() {
+async fn a_new_coordinator_resumes_an_interrupted_rebalance() {
     let (nodes, coordinator) = cluster(3).await;
     nodes.scale(&coordinator, 6).await.unwrap();
     status_with(&coordinator, |status| status.rebalance.is_some()).await;
@@ -156,7 +155,7 @@ async fn a_coordinator_that_is_superseded_stops() {
 }
 
 #[tokio::test]
-async fn a_document_that_somebody_else_has_replaced_is_left_to_a_new_coordinator() {
+async fn a_coordinator_stops_if_the_stored_document_was_replaced() {
     let (nodes, first) = cluster(2).await;
     nodes.world().document.term += 5;
     nodes.scale(&first, 3).await.unwrap();
@@ -170,7 +169,7 @@ async fn a_document_that_somebody_else_has_replaced_is_left_to_a_new_coordinator
 }
 
 #[tokio::test]
-async fn no_term_comes_after_the_highest() {
+async fn a_coordinator_cannot_start_after_the_maximum_term() {
     let (nodes, coordinator) = cluster(2).await;
     drop(coordinator);
     nodes.world().document.term = MAX_TERM - 1;
@@ -179,7 +178,7 @@ async fn no_term_comes_after_the_highest() {
     drop(last);
     let coordinator = nodes.coordinator(&[]).await;
     let status = status_with(&coordinator, |status| !status.reasons.is_empty()).await;
-    assert!(status.reasons[0].contains("the highest is"), "{:?}", status.reasons);
+    assert!(status.reasons[0].contains("the maximum is"), "{:?}", status.reasons);
     assert_eq!(nodes.world().document.term, MAX_TERM);
 }
 
@@ -197,7 +196,7 @@ async fn a_preview_counts_and_moves_nothing() {
 
     nodes.world().disk_free_bytes = 1_000;
     status_with(&coordinator, |status| status.state == ClusterState::Converged).await;
-    // The free space is that of the last look.
+    // Previews use the free space from the last poll, so wait for the next one.
     let refused = async {
         loop {
             let preview = coordinator.preview(1).await.unwrap();
@@ -213,7 +212,7 @@ async fn a_preview_counts_and_moves_nothing() {
 }
 
 #[tokio::test]
-async fn a_change_waits_for_space_at_its_receivers() {
+async fn a_change_waits_until_its_targets_have_free_space() {
     let (nodes, coordinator) = cluster(2).await;
     nodes.world().disk_free_bytes = 1_000;
     nodes.scale(&coordinator, 3).await.unwrap();
@@ -226,7 +225,7 @@ async fn a_change_waits_for_space_at_its_receivers() {
 }
 
 #[tokio::test]
-async fn a_full_disk_receives_not_even_nothing() {
+async fn a_full_disk_blocks_even_an_empty_handoff() {
     let (nodes, coordinator) = cluster(2).await;
     nodes.world().n_keys = 0.0;
     nodes.world().disk_free_bytes = 0;
@@ -239,17 +238,17 @@ async fn a_full_disk_receives_not_even_nothing() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_lost_holds_up_no_change_for_long() {
+async fn a_change_proceeds_after_a_count_times_out() {
     let (nodes, coordinator) = cluster(2).await;
     nodes.world().counts_lost = 1;
     nodes.scale(&coordinator, 3).await.unwrap();
     settled(&coordinator).await;
     assert_eq!(nodes.world().document.members.len(), 3);
-    assert_eq!(nodes.world().counts_lost, 0, "a count was asked for");
+    assert_eq!(nodes.world().counts_lost, 0, "a count was requested");
 }
 
 #[tokio::test]
-async fn a_lost_document_is_rebuilt_from_the_nodes() {
+async fn a_lost_document_is_rebuilt_from_the_shards() {
     let (nodes, coordinator) = cluster(3).await;
     drop(coordinator);
     let before = nodes.world().document.clone();
@@ -261,7 +260,7 @@ async fn a_lost_document_is_rebuilt_from_the_nodes() {
 }
 
 #[tokio::test]
-async fn what_one_server_alone_recorded_was_not_committed() {
+async fn a_rebuild_ignores_a_document_that_only_one_shard_recorded() {
     let (nodes, coordinator) = cluster(3).await;
     drop(coordinator);
     let before = nodes.world().document.clone();
@@ -301,19 +300,19 @@ async fn a_loss_is_accepted_by_name_and_incarnation() {
 }
 
 #[tokio::test]
-async fn a_change_that_was_asked_for_after_a_loss_does_not_keep_it_from_being_accepted() {
+async fn a_pending_change_does_not_block_accepting_a_loss() {
     let (nodes, coordinator) = cluster(3).await;
     let server = nodes.world().nodes["kv-1"].server().clone();
     nodes.world().fault(Fault::Wiped("kv-1".to_owned()));
     status_with(&coordinator, |one| one.state == ClusterState::Lost).await;
     nodes.scale(&coordinator, 4).await.unwrap();
-    let waits = |status: &Status| status.reasons.iter().any(|one| one.contains("another volume"));
+    let waits = |status: &Status| status.reasons.iter().any(|one| one.contains("different volume"));
     status_with(&coordinator, waits).await;
     let epoch = nodes.world().document.epoch;
     let recorded = nodes.world().nodes["kv-0"].ring_epoch();
-    assert_eq!(recorded, epoch, "what cannot be committed is recorded by nobody");
+    assert_eq!(recorded, epoch, "no shard records an uncommittable document");
 
-    // As a coordinator leaves it that ended while it committed.
+    // Simulate a coordinator that crashed during a commit.
     let request = RingDocument { epoch: epoch + 1, ..nodes.world().document.clone() };
     nodes.world().nodes.get_mut("kv-0").unwrap().record_ring(request).unwrap();
     coordinator.accept_data_loss(server).unwrap();
@@ -325,7 +324,7 @@ async fn a_change_that_was_asked_for_after_a_loss_does_not_keep_it_from_being_ac
 }
 
 #[tokio::test]
-async fn counts_are_taken_when_asked_for() {
+async fn keys_are_counted_on_demand() {
     let (_nodes, coordinator) = cluster(2).await;
     assert_eq!(coordinator.status().servers[0].keys, 0);
     let status = coordinator.status_counted(Duration::ZERO).await;

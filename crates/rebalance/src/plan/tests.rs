@@ -14,23 +14,23 @@ fn check_plan(world: &World, plan: &Plan) {
     let mut started = RangeSet::default();
     for action in &plan.actions {
         let Action::Start(handoff) = action else { continue };
-        assert!(handoff.epoch >= epoch, "an epoch is above all seen");
-        assert!(view.busy().intersection(&handoff.ranges).is_empty(), "one handoff over a point");
-        assert!(started.intersection(&handoff.ranges).is_empty(), "one handoff over a point");
+        assert!(handoff.epoch >= epoch, "a new handoff needs a new epoch");
+        assert!(view.busy().intersection(&handoff.ranges).is_empty(), "overlaps an open handoff");
+        assert!(started.intersection(&handoff.ranges).is_empty(), "overlaps another new handoff");
         started = started.union(&handoff.ranges);
-        assert!(view.owned_by(&handoff.source).covers(&handoff.ranges), "who owns gives");
+        assert!(view.owned_by(&handoff.source).covers(&handoff.ranges), "wrong source");
         let planned = world.assignment.restrict(&handoff.ranges);
-        assert!(planned.iter().all(|(_, owner)| *owner == handoff.target.name), "as the ring says");
+        assert!(planned.iter().all(|(_, owner)| *owner == handoff.target.name), "wrong target");
         for name in [&handoff.source.name, &handoff.target.name] {
             touched.entry(name.clone()).or_default();
         }
     }
     let running = view.open.values().filter(|one| !one.is_decided()).count();
     let starts = plan.actions.iter().filter(|one| matches!(one, Action::Start(_))).count();
-    assert!(starts == 0 || running + starts <= World::PARALLEL, "bounded parallelism");
+    assert!(starts == 0 || running + starts <= World::PARALLEL, "too many concurrent handoffs");
 }
 
-/// Rounds until nothing is left to do; with skewed looks, so that races between looks are seen.
+/// Runs rounds until the cluster converges. Handoffs advance between polls, to expose races.
 fn run_until_converged(world: &mut World, limit: usize) -> Plan {
     for _ in 0..limit {
         world.observe();
@@ -54,7 +54,7 @@ fn bootstrapped(servers: usize, seed: u64) -> World {
 }
 
 #[test]
-fn a_ring_gets_hash_tags_and_new_servers_wait_for_keys_on_their_way() {
+fn new_shards_wait_for_the_current_part_of_a_hash_tag_migration() {
     let mut world = World::with_hash_tags(false, 3, 9);
     run_until_converged(&mut world, 200);
     world.wish.hash_tags = true;
@@ -83,7 +83,7 @@ fn a_ring_gets_hash_tags_and_new_servers_wait_for_keys_on_their_way() {
 }
 
 #[test]
-fn what_is_started_is_the_difference_to_the_ring() {
+fn started_handoffs_match_the_ring_diff() {
     let mut world = bootstrapped(3, 2);
     let before = world.ownership();
     world.wish_members(5);
@@ -107,12 +107,12 @@ fn what_is_started_is_the_difference_to_the_ring() {
         world.carry_out(&plan);
     }
     moves.sort_by(|a, b| (&a.source, &a.target).cmp(&(&b.source, &b.target)));
-    moves.dedup(); // a request that got lost is planned again
+    moves.dedup(); // Lost requests are planned again.
     assert_eq!(moves, ring::diff(&before, &world.assignment));
 }
 
 #[test]
-fn a_scale_down_is_cancelled_half_way() {
+fn a_scale_down_can_be_cancelled_halfway() {
     let mut world = bootstrapped(5, 3);
     let before = world.ownership();
     world.wish_members(3);
@@ -137,12 +137,12 @@ fn leavers_retire_and_leave_the_document() {
         assert!(world.nodes[name].retired().is_some(), "{name}");
         assert!(world.nodes[name].owned().is_empty(), "{name}");
         let asked_to_record = world.nodes[name].ring_epoch() == world.document.epoch;
-        assert!(!asked_to_record, "{name} is about to end and is left alone");
+        assert!(!asked_to_record, "{name} is about to stop and needs no update");
     }
 }
 
 #[test]
-fn a_retired_server_that_is_still_there_is_taken_back() {
+fn a_retired_shard_can_rejoin_while_it_still_exists() {
     let mut world = bootstrapped(3, 12);
     let before = world.ownership();
     world.wish_members(2);
@@ -155,7 +155,7 @@ fn a_retired_server_that_is_still_there_is_taken_back() {
 }
 
 #[test]
-fn unreachable_is_not_gone() {
+fn an_unreachable_shard_is_not_reported_lost() {
     let mut world = bootstrapped(3, 5);
     world.fault(Fault::Down("kv-1".into()));
     world.observe();
@@ -166,7 +166,7 @@ fn unreachable_is_not_gone() {
 }
 
 #[test]
-fn a_lost_volume_is_reported_and_granted_anew_only_after_acceptance() {
+fn a_lost_volume_is_reassigned_only_after_the_loss_is_accepted() {
     let mut world = bootstrapped(3, 6);
     let lost = world.nodes["kv-1"].server().clone();
     let ranges = world.nodes["kv-1"].owned().ranges();
@@ -187,14 +187,14 @@ fn a_lost_volume_is_reported_and_granted_anew_only_after_acceptance() {
     assert!(world.document.is_dead("kv-1", &lost.incarnation.to_string()));
     assert!(world.document.dead.iter().all(|dead| dead.settled));
 
-    // The acceptance is used up: the same loss again is a loss again.
+    // An acceptance covers one incarnation, so a second loss is reported again.
     world.fault(Fault::Wiped("kv-1".into()));
     world.observe();
     assert_eq!(world.plan().state, ClusterState::Lost);
 }
 
 #[test]
-fn a_loss_is_followed_through_what_was_given() {
+fn lost_ranges_are_attributed_through_handoff_records() {
     let mut world = bootstrapped(2, 7);
     world.wish_members(3);
     run_until_converged(&mut world, 400);
@@ -208,7 +208,7 @@ fn a_loss_is_followed_through_what_was_given() {
 }
 
 #[test]
-fn a_target_lost_under_a_freeze_releases_its_source_only_by_acceptance() {
+fn a_frozen_source_with_a_lost_target_waits_for_the_loss_to_be_accepted() {
     let mut world = bootstrapped(2, 8);
     world.wish_members(3);
     world.run_until(|world| world.freeze_one());
@@ -223,7 +223,7 @@ fn a_target_lost_under_a_freeze_releases_its_source_only_by_acceptance() {
 }
 
 #[test]
-fn a_higher_term_ends_a_coordinator() {
+fn a_higher_term_supersedes_the_coordinator() {
     let mut world = bootstrapped(2, 9);
     let incarnation = world.nodes["kv-0"].server().incarnation;
     let head = handoff::Head { term: 99, incarnation };
@@ -235,7 +235,7 @@ fn a_higher_term_ends_a_coordinator() {
 }
 
 #[test]
-fn what_was_planned_for_a_volume_is_refused_by_its_successor() {
+fn a_replacement_volume_rejects_requests_for_its_predecessor() {
     let mut world = bootstrapped(2, 14);
     world.wish_members(3);
     let mut asked = Vec::new();
@@ -259,7 +259,7 @@ fn what_was_planned_for_a_volume_is_refused_by_its_successor() {
 }
 
 #[test]
-fn a_volume_that_went_back_is_not_made_to_look_up_to_date() {
+fn a_rolled_back_volume_is_not_sent_the_current_ring() {
     let mut world = bootstrapped(2, 15);
     let old = world.nodes["kv-1"].clone();
     world.wish_members(3);
@@ -269,14 +269,14 @@ fn a_volume_that_went_back_is_not_made_to_look_up_to_date() {
     for _ in 0..5 {
         world.observe();
         let plan = world.plan();
-        assert!(plan.reasons.iter().any(|why| why.contains("has forgotten it")), "{plan:?}");
+        assert!(plan.reasons.iter().any(|why| why.contains("has been rolled back")), "{plan:?}");
         world.carry_out(&plan);
         assert_eq!(world.nodes["kv-1"].ring_epoch(), old.ring_epoch());
         assert!(world.nodes["kv-1"].admit(&world.document).is_err());
     }
     assert_eq!(world.document.members.len(), 3);
 
-    // With an empty volume it is a loss like any other.
+    // Once the volume is wiped, this is an ordinary loss.
     world.fault(Fault::Wiped("kv-1".into()));
     world.observe();
     assert_eq!(world.plan().lost[0].server, *old.server());
@@ -285,7 +285,7 @@ fn a_volume_that_went_back_is_not_made_to_look_up_to_date() {
 }
 
 #[test]
-fn a_receiving_target_is_adopted_by_its_name() {
+fn a_handoff_that_only_its_target_accepted_is_resumed() {
     let mut world = bootstrapped(2, 10);
     world.wish_members(3);
     // RECEIVE is recorded, GIVE is not: the coordinator died in between.
@@ -298,7 +298,7 @@ fn a_receiving_target_is_adopted_by_its_name() {
 }
 
 #[test]
-fn a_target_whose_source_has_used_the_epoch_is_told_to_give_up() {
+fn a_handoff_is_cancelled_if_its_source_has_used_the_epoch() {
     let mut world = bootstrapped(2, 13);
     world.wish_members(3);
     world.run_until(|world| world.receive_only());
@@ -309,7 +309,7 @@ fn a_target_whose_source_has_used_the_epoch_is_told_to_give_up() {
         _ => None,
     });
     let late = given.unwrap();
-    // Before that RECEIVE came, another handoff of the ranges was begun at this epoch and dropped.
+    // Before the RECEIVE arrived, the source started and dropped another handoff at the same epoch.
     let other = Server { name: "kv-9".to_owned(), ..late.target.clone() };
     let terms = handoff::Terms { peer: other, ranges: late.ranges.clone(), epoch: late.epoch };
     let source = world.nodes.get_mut(&late.source.name).unwrap();
@@ -321,7 +321,7 @@ fn a_target_whose_source_has_used_the_epoch_is_told_to_give_up() {
 
 proptest! {
     #[test]
-    fn random_changes_and_crashes_end_in_the_ring_that_is_wished_for(
+    fn random_changes_and_crashes_converge_on_the_desired_ring(
         seed in any::<u64>(),
         steps in proptest::collection::vec((1..7_usize, 0..12_usize, any::<bool>()), 1..6),
     ) {

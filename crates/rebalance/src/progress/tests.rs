@@ -4,7 +4,7 @@ use ring::{Point, RangeSet, RingRange};
 use super::*;
 use crate::tests::world::World;
 
-/// What is planned in a round, which is told to a progress.
+/// Plans one round and records it in `progress`.
 fn plan(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Plan {
     world.observe();
     let plan = world.plan();
@@ -13,7 +13,7 @@ fn plan(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Plan {
     plan
 }
 
-/// Rounds to the end; what the progress says of the change after each.
+/// Runs rounds until the cluster converges, and returns the progress reported after each.
 fn follow(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Vec<Rebalance> {
     let mut told = Vec::new();
     for _ in 0..400 {
@@ -30,7 +30,7 @@ fn follow(world: &mut World, progress: &mut Progress, now_ms: &mut u64) -> Vec<R
 }
 
 #[test]
-fn a_change_is_told_from_its_first_handoff_to_its_last() {
+fn a_rebalance_is_tracked_from_its_first_handoff_to_its_last() {
     let (mut world, mut progress, mut now) = (World::new(3, 11), Progress::default(), 0);
     follow(&mut world, &mut progress, &mut now);
     assert_eq!(progress.last(), None, "the first ring moves nothing");
@@ -42,17 +42,17 @@ fn a_change_is_told_from_its_first_handoff_to_its_last() {
     let last = progress.last().unwrap();
     let done = last.handoffs.iter().filter(|one| one.state == HandoffState::Done);
     assert_eq!(last.keys_moved, 10 * done.count() as u64);
-    assert_eq!(last.keys_moved, last.keys_total, "an estimate no more");
+    assert_eq!(last.keys_moved, last.keys_total, "the final total is exact");
     assert_eq!(last.pairs.iter().map(|pair| pair.keys_moved).sum::<u64>(), last.keys_moved);
     assert!(last.pairs.iter().all(|pair| pair.target == "kv-3" || pair.target == "kv-4"));
     assert!(last.duration_ms > 0);
     let all = last.handoffs.len();
     assert!(told.iter().all(|change| change.handoffs.len() + change.handoffs_waiting == all));
-    assert!(told.iter().any(|change| change.handoffs_waiting > 0), "more than run at once");
+    assert!(told.iter().any(|change| change.handoffs_waiting > 0), "some handoffs are queued");
 }
 
 #[test]
-fn what_targets_refused_is_no_part_of_the_change() {
+fn rejected_handoffs_are_not_counted() {
     let (mut world, mut progress, mut now) = (World::new(3, 11), Progress::default(), 0);
     follow(&mut world, &mut progress, &mut now);
     world.wish_members(5);
@@ -72,7 +72,7 @@ fn what_targets_refused_is_no_part_of_the_change() {
 }
 
 #[test]
-fn what_is_not_counted_yet_is_estimated_by_its_share_of_the_ring() {
+fn uncounted_ranges_are_estimated_from_their_share_of_the_ring() {
     let quarter = |n: u128| {
         let from = n << 126;
         RangeSet::from_iter(RingRange::new(Point(from), Point(from + (u128::MAX >> 2))))
@@ -93,7 +93,7 @@ fn what_is_not_counted_yet_is_estimated_by_its_share_of_the_ring() {
         let handoff = Handoff { id, source, target, ranges: quarter(n), epoch: 2 };
         running.begin(&handoff);
     }
-    assert_eq!(running.summary(0).keys_total, 0, "nothing is known");
+    assert_eq!(running.summary(0).keys_total, 0, "nothing is counted yet");
     let (_, counted) = running.handoffs.get_mut(&HandoffId(0)).unwrap();
     (counted.keys_total, counted.bytes_total) = (1_000, 50_000);
     let told = running.summary(0);

@@ -10,7 +10,7 @@ fn document(epoch: u64) -> RingDocument {
 }
 
 #[tokio::test]
-async fn a_document_is_swapped_only_for_the_expected_one() {
+async fn compare_and_swap_requires_the_expected_document() {
     let directory = tempfile::tempdir().unwrap();
     let store = FileRingStore::new(directory.path().join("ring.json"));
     assert_eq!(store.load().await.unwrap(), None);
@@ -26,7 +26,7 @@ async fn a_document_is_swapped_only_for_the_expected_one() {
 }
 
 #[tokio::test]
-async fn what_is_no_document_is_an_error_that_names_the_file() {
+async fn errors_name_the_file_and_the_cause() {
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path().join("ring.json");
     fs::write(&path, "{").unwrap();
@@ -39,7 +39,7 @@ async fn what_is_no_document_is_an_error_that_names_the_file() {
     let json = fs::read_to_string(&path).unwrap().replace("\"epoch\": 1", "\"epoch\": 5");
     fs::write(&path, json).unwrap();
     let error = store.load().await.unwrap_err().to_string();
-    assert!(error.contains("ring.json") && error.contains("not as it was written"), "{error}");
+    assert!(error.contains("ring.json") && error.contains("checksum mismatch"), "{error}");
 
     let nowhere = FileRingStore::new(directory.path().join("no/ring.json"));
     let error = nowhere.compare_and_swap(None, &document(1)).await.unwrap_err().to_string();

@@ -1,5 +1,5 @@
-//! Pure. Some nodes with their true rules (the records of `handoff`), whose handoffs go
-//! on by random steps, which crash, and which are looked at one after the other.
+//! Pure. A simulated cluster whose shards run the real ownership rules of the `handoff` crate.
+//! Handoffs advance in random steps, shards crash, and polls see the shards at different times.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,11 +20,11 @@ mod exchange;
 
 pub(crate) const CLUSTER: ClusterId = ClusterId(7);
 
-/// What befalls a node.
+/// A fault to inject into a shard.
 pub(crate) enum Fault {
-    /// It does not answer.
+    /// The shard becomes unreachable.
     Down(String),
-    /// It comes back with an empty volume.
+    /// The shard restarts with an empty volume.
     Wiped(String),
 }
 
@@ -38,14 +38,14 @@ pub(crate) struct World {
     pub(crate) commits: usize,
     peers: Peers,
     pub(crate) told_peers: BTreeMap<String, BTreeMap<String, String>>,
-    /// Ranges that were lost and accepted so: they may be without an owner for a while.
+    /// Ranges of wiped volumes, which may temporarily have no owner.
     accepted: RangeSet,
     drawn: u128,
     random: u64,
     pub(crate) disk_free_bytes: u64,
-    /// On the whole ring.
+    /// The number of keys in the whole ring.
     pub(crate) n_keys: f64,
-    /// So many counts of keys are not answered.
+    /// The number of upcoming count requests that get no response.
     pub(crate) counts_lost: usize,
 }
 
@@ -53,7 +53,7 @@ impl World {
     pub(crate) const PARALLEL: usize = 4;
     const TERM: u64 = 1;
 
-    /// No ring yet, no nodes.
+    /// Creates a world without shards or a committed ring.
     pub(crate) fn empty(seed: u64) -> Self {
         Self {
             document: RingDocument::bootstrap(
@@ -80,14 +80,14 @@ impl World {
         }
     }
 
-    /// Whether this count of keys is not answered.
+    /// Returns whether to drop the current count request.
     pub(crate) fn loses_count(&mut self) -> bool {
         let is_lost = self.counts_lost > 0;
         self.counts_lost -= usize::from(is_lost);
         is_lost
     }
 
-    /// So many nodes and a first document; nothing is granted yet.
+    /// Creates shards and a first ring document. No ranges are granted yet.
     pub(crate) fn new(servers: usize, seed: u64) -> Self {
         Self::with_hash_tags(true, servers, seed)
     }
@@ -107,7 +107,7 @@ impl World {
         world
     }
 
-    /// Wishes for so many servers; those that do not exist are started.
+    /// Sets the desired number of shards, and starts those that do not exist.
     pub(crate) fn wish_members(&mut self, count: usize) {
         if self.wish.members.is_empty() {
             self.wish.members.push("kv-0".to_owned());
@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    /// Wishes that a server in the middle leaves, if that is possible.
+    /// Requests the removal of the middle member, unless it is the only one.
     pub(crate) fn wish_middle_gone(&mut self) {
         let middle = self.wish.members[self.wish.members.len() / 2].clone();
         let _ = self.wish.remove(Some(&middle));
@@ -151,7 +151,7 @@ impl World {
         }
     }
 
-    /// Nodes crash and come back; nothing that they recorded is lost.
+    /// Crashes or restarts a random shard. Its recorded state survives.
     pub(crate) fn random_fault(&mut self) {
         let names: Vec<String> = self.nodes.keys().cloned().collect();
         let name = names[self.below(names.len())].clone();
@@ -170,7 +170,7 @@ impl World {
         self.down.clear();
     }
 
-    /// Looks at one node after the other, while handoffs go on.
+    /// Polls the shards one at a time, advancing handoffs in between.
     pub(crate) fn observe(&mut self) {
         let mut observed = Observed::default();
         let mut names: Vec<String> = self.nodes.keys().cloned().collect();
@@ -192,7 +192,7 @@ impl World {
         }
     }
 
-    /// What the node of that name tells.
+    /// Returns the state that the named shard reports.
     pub(crate) fn state_of(&self, name: &str) -> NodeState {
         let node = &self.nodes[name];
         let admission = node.admit(&self.document);
@@ -226,12 +226,12 @@ impl World {
         })
     }
 
-    /// Whether the ring document is not yet what is wished for.
+    /// Whether the ring document differs from the desired state.
     pub(crate) fn wishes_something(&self) -> bool {
         wished_document(&self.document, &self.wish, &self.observed) != Ok(None)
     }
 
-    /// The actions, then the commit, as the driver does it; some requests get lost.
+    /// Executes the plan's actions and then its commit, dropping some requests at random.
     pub(crate) fn carry_out(&mut self, plan: &Plan) {
         for action in &plan.actions {
             if self.below(8) != 0 {
@@ -251,7 +251,7 @@ impl World {
         let Ok((next, recorders)) = proposed else { return };
         for server in recorders {
             self.ask(&server, Change::Ring(next.clone())).unwrap();
-            // The coordinator ends before it has committed.
+            // Simulate a coordinator crash before the commit.
             if self.below(16) == 0 {
                 return;
             }
@@ -276,7 +276,7 @@ impl World {
             Action::Start(handoff) if asked.is_ok() && self.below(8) != 0 => {
                 self.request(&Action::Give(handoff.clone()));
             }
-            // Of these nothing is planned that is refused.
+            // The planner must never plan one of these requests if it would be rejected.
             Action::Ask(_, Change::Term | Change::Ring(_) | Change::Grant { .. }) => {
                 assert_eq!(asked, Ok(()), "{action:?}");
             }
@@ -284,13 +284,13 @@ impl World {
         }
     }
 
-    /// A request for this volume goes to its address, whatever volume is there now.
+    /// Sends a request to the shard's address, where a different volume may be running by now.
     pub(crate) fn ask(&mut self, server: &Server, change: Change) -> Result<(), Refusal> {
         let request = Request { term: Self::TERM, incarnation: server.incarnation, change };
         self.answer(&server.name, request)
     }
 
-    /// What the node of that name makes of a request.
+    /// Handles a request as the named shard.
     pub(crate) fn answer(&mut self, name: &str, request: Request) -> Result<(), Refusal> {
         let document = self.document.clone();
         let node = self.nodes.get_mut(name).unwrap();
@@ -323,7 +323,7 @@ impl World {
         if self.down.contains(name) { None } else { self.nodes.get_mut(name) }
     }
 
-    /// OneOwner, and that every point has an owner on some disk.
+    /// Checks OneOwner, and that every point has an owner on some volume.
     pub(crate) fn check_invariants(&self) {
         let mut served = RangeSet::default();
         let mut owned = RangeSet::default();
@@ -349,7 +349,7 @@ impl World {
         View::new(&self.document, &self.observed).open.len()
     }
 
-    /// Rounds until something has been brought about.
+    /// Runs rounds without starting handoffs, until one is planned and `done` returns true.
     pub(crate) fn run_until(&mut self, mut done: impl FnMut(&mut Self) -> bool) {
         for _ in 0..200 {
             self.observe();
@@ -361,17 +361,17 @@ impl World {
             plan.actions.retain(|one| !matches!(one, Action::Start(_)));
             self.carry_out(&plan);
         }
-        panic!("it never came to that");
+        panic!("the condition was never met");
     }
 
-    /// RECEIVE without GIVE for one planned handoff.
+    /// Sends RECEIVE but not GIVE for one planned handoff.
     pub(crate) fn receive_only(&mut self) -> bool {
         let Some(handoff) = self.planned_start() else { return false };
         let (target, receive) = handoff.receive();
         self.ask(&target, receive).is_ok()
     }
 
-    /// One planned handoff up to its freeze.
+    /// Runs one planned handoff until its source is frozen.
     pub(crate) fn freeze_one(&mut self) -> bool {
         let Some(handoff) = self.planned_start() else { return false };
         for (server, change) in [handoff.receive(), handoff.give()] {
@@ -395,7 +395,7 @@ impl World {
         self.drawn
     }
 
-    /// A random number below `bound` (xorshift).
+    /// Returns a random number below the given limit (xorshift).
     fn below(&mut self, bound: usize) -> usize {
         self.random ^= self.random << 13;
         self.random ^= self.random >> 7;

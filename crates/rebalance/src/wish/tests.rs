@@ -14,7 +14,7 @@ fn names(names: &[&str]) -> Vec<String> {
 }
 
 #[test]
-fn the_newest_leaves_and_comes_back_first() {
+fn the_most_recently_removed_shard_rejoins_first() {
     let mut wish = wish(&["kv-0", "kv-1", "kv-2"]);
     wish.remove(None).unwrap();
     wish.remove(Some("kv-0")).unwrap();
@@ -27,7 +27,7 @@ fn the_newest_leaves_and_comes_back_first() {
 }
 
 #[test]
-fn a_server_that_is_being_removed_keeps_its_name_until_it_is_gone() {
+fn the_name_of_a_shard_being_removed_is_not_reused() {
     let mut wish = wish(&["kv-0"]);
     wish.departing.insert("kv-1".to_owned());
     assert_eq!(wish.add(Some("kv-1"), "kv"), Err(ChangeError::BeingRemoved("kv-1".to_owned())));
@@ -36,7 +36,7 @@ fn a_server_that_is_being_removed_keeps_its_name_until_it_is_gone() {
 }
 
 #[test]
-fn what_cannot_be_is_refused_and_changes_nothing() {
+fn invalid_requests_are_rejected_and_change_nothing() {
     let before = wish(&["kv-0", "kv-1"]);
     let mut wish = before.clone();
     assert!(matches!(wish.remove(Some("x")), Err(ChangeError::UnknownServer { .. })));
@@ -53,7 +53,7 @@ fn what_cannot_be_is_refused_and_changes_nothing() {
 }
 
 #[test]
-fn a_new_name_is_above_the_highest_present_one() {
+fn a_new_name_follows_the_highest_number_in_use() {
     let added = |mut wish: Wish| wish.add(None, "kv").unwrap().joining;
     assert_eq!(added(wish(&["kv-0", "kv-2"])), ["kv-3"]);
     assert_eq!(added(wish(&["other"])), ["kv-0"]);
@@ -63,7 +63,7 @@ fn a_new_name_is_above_the_highest_present_one() {
 }
 
 #[test]
-fn exactly_these_servers() {
+fn set_replaces_the_members_and_skips_shards_being_removed() {
     let mut wish = wish(&["kv-0", "kv-2", "kv-1"]);
     wish.leavers.push("kv-3".to_owned());
     wish.departing.insert("kv-4".to_owned());

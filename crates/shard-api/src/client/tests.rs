@@ -8,8 +8,8 @@ use crate::types::Change;
 /// The end of the body of the request that is sent.
 const BODY_END: &[u8] = br#"9","change":"term"}"#;
 
-/// What a client makes of one answer to `POST /change`: the text of its error, with `ADDRESS` for
-/// where it asked; and what it sent.
+/// Sends `POST /change` to a server that returns the given response. Returns the result, with the
+/// address in any error replaced by `ADDRESS`, and the request that was sent.
 async fn ask(client: NodeClient, answer: &str) -> (Result<(), String>, String) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
@@ -28,7 +28,7 @@ async fn ask(client: NodeClient, answer: &str) -> (Result<(), String>, String) {
 }
 
 #[tokio::test]
-async fn a_token_is_shown_with_every_request() {
+async fn the_token_is_sent_with_every_request() {
     let token = Secret::new(b"t0ken").unwrap();
     let client = NodeClient::new(Duration::from_secs(1)).with_token(None).with_token(Some(&token));
     assert!(!format!("{client:?}").contains("t0ken"));
@@ -40,9 +40,9 @@ async fn a_token_is_shown_with_every_request() {
 }
 
 #[tokio::test]
-async fn errors_say_who_did_not_answer_as_it_should() {
+async fn errors_name_the_address_and_the_cause() {
     let problem = r#"{"status":409,"title":"old term","detail":"a higher one has been seen"}"#;
-    let not_understood = "ADDRESS gave an answer that is not understood: ";
+    let not_understood = "ADDRESS sent an invalid response: ";
     for (status, body, expected) in [
         ("409 Conflict", problem, "old term: a higher one has been seen"),
         ("200 OK", "hello", not_understood),
@@ -67,7 +67,7 @@ async fn errors_say_who_did_not_answer_as_it_should() {
 }
 
 #[tokio::test]
-async fn a_count_without_an_end_is_given_up() {
+async fn a_count_that_makes_no_progress_fails() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let counted = Counted { rest: RangeSet::full(), ..Counted::default() };
@@ -85,5 +85,5 @@ async fn a_count_without_an_end_is_given_up() {
     let client = NodeClient::new(Duration::from_secs(5));
     let (result, _connection) = tokio::join!(client.count(&address, RangeSet::full()), server);
     let error = result.unwrap_err().to_string();
-    assert!(error.ends_with("does not come to an end"), "{error}");
+    assert!(error.ends_with("is not making progress"), "{error}");
 }

@@ -1,4 +1,4 @@
-//! What one side writes the other one reads, and the words stay those of other releases.
+//! Checks that messages round-trip and that their wire format matches other releases.
 
 use bytes::BytesMut;
 use handoff::Incarnation;
@@ -26,7 +26,7 @@ fn sent(reply: &Reply) -> Bytes {
 }
 
 #[test]
-fn greetings() {
+fn handshakes_round_trip() {
     for (token, reads_resp3, expected) in [
         (None, false, "RINGKV.HELLO 1 ROUTER c i"),
         (Some(&b"t"[..]), false, "RINGKV.HELLO 1 ROUTER c i t"),
@@ -50,7 +50,7 @@ fn greetings() {
 }
 
 #[test]
-fn refusals_are_told_from_ordinary_answers() {
+fn refusals_are_distinguished_from_ordinary_replies() {
     let owner = Some("kv-1".to_owned());
     for (refusal, expected) in [
         (Refusal::Loading("no ring yet".to_owned()), "LOADING no ring yet".to_owned()),
@@ -78,7 +78,7 @@ fn refusals_are_told_from_ordinary_answers() {
 }
 
 #[test]
-fn pieces_and_what_is_resumed() {
+fn chunk_and_resume_commands_round_trip() {
     assert_eq!(text(&resume(range())), format!("RINGKV.RESUME {LOW} {HIGH}"));
     assert_eq!(parse_range(&resume(range())), Ok(range()));
     let options = [Bytes::from("MATCH"), Bytes::from("a*")];
@@ -97,7 +97,7 @@ fn pieces_and_what_is_resumed() {
 }
 
 #[test]
-fn a_view_has_one_form() {
+fn the_view_has_a_stable_wire_format() {
     assert_eq!(text(&watch(7)), "RINGKV.WATCH 7");
     assert_eq!(parse_watch(&watch(7)), Some(7));
     let server = Server { name: "kv-1".to_owned(), incarnation: Incarnation(2) };

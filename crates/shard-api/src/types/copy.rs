@@ -1,71 +1,71 @@
-//! Pure. What one of several copies of a server is told, and what it says of itself.
+//! Pure. The membership that a replica receives and the state that it reports.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// `POST /copy`: which copies a server has, and which it shall have. Who leads, and when a copy
-/// begins or ceases to vote, the copies decide among themselves.
+/// The body of `POST /copy`: the current and desired members of a replica group. The replicas
+/// themselves elect the leader and decide when to promote or remove a voter.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Roster {
-    /// A copy takes no roster with a lower one than it has.
+    /// A replica ignores a membership with a lower version than its current one.
     pub version: u64,
-    /// Where each copy listens for the others, `host:port`, by the name of its host.
+    /// The Raft address (`host:port`) of each replica, by host name.
     pub addresses: BTreeMap<String, String>,
-    /// The hosts whose copies shall vote; the first one is preferred as the leader. Without any the
-    /// group stays as it is.
+    /// The hosts whose replicas should be voters, with the preferred leader first. An empty list
+    /// leaves the group unchanged.
     pub wanted: Vec<String>,
-    /// Where the leaders of all servers take handoffs, by server. So a range that is frozen at a
-    /// failover does not wait for a coordinator.
+    /// The handoff address of each shard's leader, by shard name. With these, a range that is
+    /// frozen during a failover does not have to wait for a coordinator.
     #[serde(default)]
     pub peers: BTreeMap<String, String>,
-    /// The most bytes a second with which a copy is filled, or a range is moved.
+    /// The rate limit for snapshot transfers and handoffs, in bytes per second.
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// The answer to a [`Roster`].
+/// The state of a replica, returned in response to a [`Roster`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyState {
-    /// Differs after each change.
+    /// Changes whenever the state changes.
     pub generation: u64,
-    /// The version of the roster that it goes by.
+    /// The version of the membership in effect.
     pub roster: u64,
-    /// Its id. One that lost its disk is another copy.
+    /// The replica's ID. A replica that has lost its disk comes back with a new ID.
     pub copy: u64,
-    /// Grows with each election that it knows of.
+    /// The replica's current Raft term.
     pub term: u64,
-    /// Whether it acts as the server. Of two that say so, the one with the higher term does.
+    /// Whether it is serving as the leader. If two replicas claim to be, the higher term wins.
     pub leads: bool,
-    /// Since when it has known no leader, in milliseconds since 1970, if it has known one since its
-    /// start.
+    /// When it lost its leader, in Unix milliseconds. `None` if it has a leader, or has not had one
+    /// since it started.
     pub leaderless_since_ms: Option<u64>,
-    /// Whether it has been filled.
+    /// Whether it has the shard's data, as opposed to waiting for its first snapshot.
     pub has_data: bool,
-    /// The ids of the copies that vote, in order; none while that changes.
+    /// The sorted IDs of the voters; empty during a configuration change.
     pub voters: Vec<u64>,
-    /// What is wrong with it.
+    /// The replica's current error, if any.
     pub trouble: Option<String>,
-    /// Where it leads, the other copies that it reaches, by their hosts.
+    /// On a leader, the state of each reachable follower, by host name.
     pub followers: BTreeMap<String, Standing>,
 }
 
-/// How far a copy is.
+/// The replication state of one replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "state", rename_all = "lowercase")]
 pub enum Standing {
-    /// It keeps up with the leader.
+    /// In sync with the leader.
     Complete,
-    /// It gets the leader's files.
+    /// Receiving a snapshot from the leader.
     Filling {
-        /// Of their bytes, those that have arrived.
+        /// The percentage of the snapshot's bytes received so far.
         percent: u8,
     },
-    /// It answers, and lacks writes or does not vote yet.
+    /// Reachable, but missing writes or not yet a voter.
     Behind,
-    /// It has no data, and no leader that would fill it.
+    /// Has no data, and no leader to send it a snapshot.
     Empty,
-    /// It has other records than the leader after the same writes.
+    /// Its records differ from the leader's after applying the same writes.
     Different,
-    /// It does not answer.
+    /// Unreachable.
     Away,
 }

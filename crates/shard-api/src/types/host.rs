@@ -1,5 +1,5 @@
-//! Pure. What a host of copies says of itself, and what it can be asked to do. On Kubernetes each
-//! server pod is a host.
+//! Pure. The state that a host reports and the commands that it accepts. A host runs the replicas
+//! on one volume; on Kubernetes, each storage pod is a host.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -9,45 +9,45 @@ use serde::{Deserialize, Serialize};
 
 use super::copy::CopyState;
 
-/// `GET /host`.
+/// The response to `GET /host`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostState {
-    /// Differs after each change.
+    /// Changes whenever the state changes.
     pub generation: u64,
-    /// The cluster whose volume it has.
+    /// The cluster that the host's volume belongs to.
     pub cluster: ClusterId,
-    /// Its name, which is that of its own server.
+    /// The host's name, which is also the name of its own shard.
     pub name: String,
-    /// What its volume holds, by server.
+    /// The replicas on its volume, by shard name.
     pub copies: BTreeMap<String, HostedCopy>,
 }
 
-/// One copy on a host.
+/// One replica on a host.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostedCopy {
-    /// That of its server, as the ring document lists it.
+    /// The shard's incarnation, as listed in the ring document.
     pub incarnation: Incarnation,
-    /// A later group of a server has a higher id. `None`: it is its server's only copy, and the
-    /// only one on this host.
+    /// The replica group's ID; a newer group of the same shard has a higher ID. `None` for an
+    /// unreplicated shard, which is then the only shard on this host.
     pub group: Option<u64>,
     /// Where it listens. All are 0 until `ringkv local` has allocated them.
     pub ports: CopyPorts,
-    /// What it was last asked for, since the start of its host.
+    /// The configuration most recently requested since the host started.
     pub wish: CopyWish,
-    /// What a member of a group says; `None` while it does not answer.
+    /// The state that a group member reports; `None` while it is unreachable.
     pub state: Option<CopyState>,
 }
 
-/// The ports of a copy. Only a leader listens on `resp` and `peer`.
+/// The ports of a replica. Only a leader listens on `resp` and `peer`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CopyPorts {
-    /// For routers.
+    /// For RESP connections from routers.
     pub resp: u16,
-    /// For administration.
+    /// For the admin API.
     pub http: u16,
     /// For handoffs.
     pub peer: u16,
-    /// For the other copies; 0 without any.
+    /// For Raft traffic; 0 for an unreplicated shard.
     pub copy: u16,
 }
 
@@ -63,42 +63,43 @@ pub struct PortRequest {
 /// The address of each host's HTTP port, by host name.
 pub type HostAddresses = BTreeMap<String, SocketAddr>;
 
-/// The part of a [`crate::Roster`] that a host cannot find out by itself.
+/// The part of a [`crate::Roster`] that a host cannot discover by itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs, reason = "as in the roster")]
+#[allow(missing_docs, reason = "the fields are documented on the membership type")]
 pub struct CopyWish {
     pub version: u64,
     pub wanted: Vec<String>,
     pub max_bytes_per_second: Option<u64>,
 }
 
-/// `POST /host`: one thing to do with one copy. It is durable when it is answered.
+/// The body of `POST /host`: a command for one replica. Its effect is durable before the response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HostOrder {
-    /// Who is meant: the addresses of pods are used again.
+    /// The name of the intended host, which guards against reused pod addresses.
     pub host: String,
-    /// Whose copy.
+    /// The name of the shard that the replica belongs to.
     pub server: String,
-    /// The [`HostedCopy::identity`] of the copy that the host was seen to have. It refuses where it
-    /// has another one by now.
+    /// The [`HostedCopy::identity`] that the sender observed on this host. The host rejects the
+    /// command if the replica has changed since.
     pub seen: Option<(Incarnation, Option<u64>)>,
-    /// What to do.
+    /// The operation to perform.
     pub task: HostTask,
 }
 
-/// See [`HostOrder`].
+/// The operation that a [`HostOrder`] requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum HostTask {
-    /// Make it the only member of a new group with this id. Without a copy that is a new server.
+    /// Make the replica the sole member of a new group with this ID. If the host has no replica,
+    /// this creates a new shard.
     Found(u64),
-    /// Start an empty copy of the server with this incarnation, in this group.
+    /// Start an empty replica of the shard with this incarnation, in the group with this ID.
     Join(Incarnation, u64),
-    /// Pass this on to it.
+    /// Pass this configuration on to the replica.
     Wish(CopyWish),
-    /// End and delete it. An only copy that owns keys is set aside instead.
+    /// Stop and delete the replica. An unreplicated shard that owns keys is set aside instead.
     Discard,
-    /// Run the host's own server without a group.
+    /// Run the host's own shard unreplicated.
     Dissolve,
 }
 
@@ -111,20 +112,20 @@ impl CopyPorts {
 }
 
 impl HostedCopy {
-    /// What all copies with one common log share.
+    /// Returns the incarnation and group ID, which are equal for all replicas that share a log.
     #[must_use]
     pub const fn identity(&self) -> (Incarnation, Option<u64>) {
         (self.incarnation, self.group)
     }
 
-    /// Its group and term: of two leaders, that with the greater ones is the later. `None` for an
-    /// only copy, and for one that does not answer.
+    /// Returns the group ID and term, which order leaders from oldest to newest. Returns `None` if
+    /// the replica is unreplicated or unreachable.
     #[must_use]
     pub fn reign(&self) -> Option<(u64, u64)> {
         Some((self.group?, self.state.as_ref()?.term))
     }
 
-    /// Whether it says that it acts as its server.
+    /// Whether the replica claims to lead its shard. Always true for an unreplicated shard.
     #[must_use]
     pub fn acts(&self) -> bool {
         self.group.is_none() || self.state.as_ref().is_some_and(|state| state.leads)

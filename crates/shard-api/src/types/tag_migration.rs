@@ -1,58 +1,58 @@
-//! Pure. How a coordinator moves keys to the slots of their hash tags: it takes them from their
-//! servers, puts them where they belong, and then removes them where they were.
+//! Pure. The requests with which a coordinator migrates keys to the slots of their hash tags. It
+//! reads the keys from their old shards, writes them to their new ones, then deletes the originals.
 
 use bytes::Bytes;
 use handoff::Epoch;
 use ring::Point;
 use serde::{Deserialize, Serialize};
 
-/// `POST /migrate-tags`: one step with keys of the part of the ring that is moving.
+/// The body of `POST /migrate-tags`: one step for the part of the ring that is being migrated.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagRequest {
-    /// The epoch of the ring document by which they move; a server with another one refuses.
+    /// The ring epoch of the migration. A shard with a different ring epoch rejects the request.
     pub ring_epoch: Epoch,
-    /// What to do.
+    /// The step to perform.
     pub step: TagStep,
 }
 
-/// What to do with keys on their way to the slots of their hash tags.
+/// One step of a hash tag migration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum TagStep {
-    /// Tell those that are here, from this point on.
+    /// Return a batch of the records that must migrate from this shard.
     Take {
-        /// Where to begin.
+        /// The point at which to start scanning.
         from: Point,
     },
-    /// Keep these, which have their place here.
+    /// Store these records, which now belong to this shard.
     Put(Vec<TaggedRecord>),
-    /// Remove these, which are kept elsewhere by now. Their content does not matter.
+    /// Delete these records, which have been stored at their new location. Contents are ignored.
     Remove(Vec<TaggedRecord>),
 }
 
-/// The answer, once it is on disk.
+/// The response to a [`TagRequest`], sent once its changes are durable.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TagAnswer {
-    /// What was found.
+    /// The records found.
     pub records: Vec<TaggedRecord>,
-    /// Where to go on; `None` where that was all.
+    /// The point to continue from; `None` if the scan is complete.
     pub next: Option<Point>,
 }
 
-/// A key with a hash tag, and what it holds.
+/// A key with a hash tag, and its stored value.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaggedRecord {
-    /// Where it goes, which also tells its database.
+    /// The key's new point, which also encodes its database.
     pub point: Point,
     /// The client's key.
     #[serde(with = "text")]
     pub key: Bytes,
-    /// Its content in the form of servers.
+    /// The record in the shards' internal encoding.
     #[serde(with = "text")]
     pub content: Bytes,
 }
 
-/// Bytes as Base64.
+/// Serializes bytes as Base64.
 mod text {
     use base64::Engine as _;
     use base64::engine::general_purpose::STANDARD as BASE64;

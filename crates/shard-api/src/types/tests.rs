@@ -1,4 +1,4 @@
-//! The form of requests: what older and newer releases have to agree on.
+//! Checks the wire format of requests, on which older and newer releases must agree.
 
 use ring::{Placement, Point, RingRange};
 use serde_json::json;
@@ -20,7 +20,7 @@ fn check(change: Change, form: &serde_json::Value) {
 }
 
 #[test]
-fn each_change_has_one_form() {
+fn each_change_has_a_stable_wire_format() {
     let peer = Server { name: "kv-1".to_owned(), incarnation: Incarnation(2) };
     let (id, ranges) = (HandoffId(3), RangeSet::from_iter([RingRange::FULL]));
     let terms = Terms { peer, ranges: ranges.clone(), epoch: 4 };
@@ -50,7 +50,7 @@ fn each_change_has_one_form() {
 }
 
 #[test]
-fn a_change_without_its_head_is_none() {
+fn malformed_requests_are_rejected() {
     for text in [
         r#""term""#,
         r#"{"term":7,"change":"term"}"#,
@@ -65,7 +65,7 @@ fn a_change_without_its_head_is_none() {
 }
 
 #[test]
-fn what_was_counted_in_part_stands_for_its_share() {
+fn a_partial_count_is_extrapolated_by_its_share_of_the_ring() {
     let ranges = |last: u128| RangeSet::from_iter(RingRange::new(Point(0), Point(last)));
     let all = ranges((1 << 100) - 1);
     let count = Count { keys: 30, bytes: 3_000, records: 40 };

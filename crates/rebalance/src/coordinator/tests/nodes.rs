@@ -1,4 +1,4 @@
-//! Shell. For tests: the nodes of a `World` behind real HTTP, and their ring document.
+//! Shell. Test support: serves the shards of a `World` over HTTP and stores their ring document.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -21,7 +21,7 @@ use crate::store::{RingStore, RingStoreError};
 use crate::tests::world::{CLUSTER, World};
 use crate::{ChangeError, CoordinatorConfig};
 
-/// Nodes that answer on sockets.
+/// Simulated shards that listen on loopback sockets.
 #[derive(Clone)]
 pub(super) struct Nodes {
     world: Arc<Mutex<World>>,
@@ -29,7 +29,7 @@ pub(super) struct Nodes {
 }
 
 impl Nodes {
-    /// Handoffs go on by themselves from now on.
+    /// Creates an empty world, with a background task that advances its handoffs.
     pub(super) fn new() -> Self {
         let world = Arc::new(Mutex::new(World::empty(1)));
         let progressing = Arc::downgrade(&world);
@@ -63,7 +63,7 @@ impl Nodes {
         });
     }
 
-    /// The process and volume of a server go away.
+    /// Removes a shard's process and volume.
     pub(super) fn remove(&self, name: &str) {
         self.directory.send_modify(|servers| {
             servers.remove(name);
@@ -75,7 +75,7 @@ impl Nodes {
         self.directory.subscribe()
     }
 
-    /// A coordinator of these nodes, which must be given the initial members once.
+    /// Starts a coordinator. `initial` is used only if there is no ring document yet.
     pub(super) async fn coordinator(&self, initial: &[&str]) -> Coordinator {
         let initial = initial.iter().map(|name| (*name).to_owned()).collect();
         let config = CoordinatorConfig {
@@ -91,7 +91,7 @@ impl Nodes {
         WorldStore(Arc::clone(&self.world))
     }
 
-    /// Does what a supervisor does for one wish: starts what is missing.
+    /// Starts the desired shards that are missing, as a supervisor would.
     pub(super) async fn start_wanted(&self, coordinator: &Coordinator) {
         let wanted = coordinator.watch_wanted().borrow().clone();
         for name in wanted {
@@ -112,7 +112,7 @@ impl Nodes {
     }
 }
 
-/// The ring document of a world.
+/// A ring store backed by the world's document.
 pub(super) struct WorldStore(Arc<Mutex<World>>);
 
 impl RingStore for WorldStore {
@@ -166,7 +166,7 @@ async fn answer(
                 (StatusCode::CONFLICT, json(&problem)).into_response()
             }
         },
-        (method, other) => panic!("no request {method} {other}"),
+        (method, other) => panic!("unexpected request {method} {other}"),
     }
 }
 

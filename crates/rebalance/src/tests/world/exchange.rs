@@ -1,4 +1,4 @@
-//! Pure. What source and target of a handoff say to each other, step by step.
+//! Pure. Simulates the messages between the source and the target of a handoff.
 
 use handoff::{
     Decisions, HandoffId, Side, SourceEvent, SourceFacts, SourceState, TargetEvent, TargetFacts,
@@ -29,7 +29,7 @@ impl World {
         }
     }
 
-    /// Every handoff takes a step, or does not.
+    /// Advances each open handoff by one step, with some probability.
     pub(crate) fn progress(&mut self) {
         let open: Vec<(String, HandoffId)> = self
             .nodes
@@ -56,7 +56,7 @@ impl World {
         }
     }
 
-    /// What source and target of a handoff say to each other next.
+    /// Exchanges one request and response between a handoff's source and target.
     fn exchange(&mut self, source: &str, id: HandoffId, decide_now: bool) {
         let Some(handoff) = self.nodes[source].handoffs().get(&id).cloned() else { return };
         let (Some(state), peer) = (handoff.source(), &handoff.peer) else { return };
@@ -84,7 +84,7 @@ impl World {
             (event, _) => event,
         };
         let (answer, _) = target.target_event(id, &told, event, &facts).unwrap();
-        // The answer may get lost on its way.
+        // The response may be lost.
         if self.below(4) == 0 {
             return;
         }
