@@ -325,7 +325,7 @@ pub enum ChangeError {
     #[error("cannot remove the last shard, because it holds all the data")]
     LastServer,
     /// The requested number of shards is out of range.
-    #[error("the number of shards must be between 1 and {max}, not {0}", max = ring::MAX_MEMBERS)]
+    #[error("a ring must have 1 to {max} shards, not {0}", max = ring::MAX_MEMBERS)]
     Replicas(usize),
     /// The change would make the ring document invalid, for example because of a bad shard name.
     #[error(transparent)]
