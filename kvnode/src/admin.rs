@@ -1,5 +1,4 @@
-//! Shell. The HTTP side of a node: health, readiness, metrics, and the administration API of
-//! `shard_api`.
+//! Shell. A shard's HTTP server: health, readiness, metrics and the admin API of `shard_api`.
 
 mod answer;
 mod copy;
@@ -36,30 +35,29 @@ pub(crate) use answer::{Body, Refused};
 pub(crate) use copy::limit_copies;
 pub(crate) use copy::{CopyApi, serve_follower};
 
-/// The longest body of a request, save for a change.
+/// Maximum request body size, unless the route sets its own.
 const MAX_BODY_BYTES: usize = 2 << 20;
-/// The longest change. All of them come to one path, and one of them brings a ring document, which
-/// remembers servers that are gone for ever.
+/// Maximum body size of a change. A change may carry a ring document, which remembers removed
+/// shards indefinitely.
 const MAX_CHANGE_BODY_BYTES: usize = 32 << 20;
-/// The longest body with keys: as the longest answer, which is where they come from.
+/// Maximum size of a body that lists keys. The keys come from a response, so its limit applies.
 const MAX_KEYS_BODY_BYTES: usize = net::http::MAX_ANSWER_BYTES;
 
 pub(crate) const METRICS_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 const PATHS: &str = "see GET /healthz, /readyz, /metrics and /admin/v1/state";
 
-/// What requests are answered from.
+/// State shared by the request handlers.
 #[derive(Clone)]
 pub(crate) struct Api {
     pub(crate) ownership: Ownership,
     pub(crate) store: Store,
     pub(crate) clock: HybridClock,
-    /// To the data thread.
+    /// Sends requests to the data thread.
     pub(crate) control: ControlSender,
-    /// For `/metrics`.
     pub(crate) registry: Arc<Registry>,
 }
 
-/// Answers requests until it is time to finish and those that have begun are answered.
+/// Serves requests until the drain signal, then finishes those in flight.
 pub(crate) async fn serve(
     listener: TcpListener,
     api: Api,
@@ -70,7 +68,7 @@ pub(crate) async fn serve(
     shard_api::serve(listener, routes(api, more, token), drain).await;
 }
 
-/// Has these paths ask for the token, if there is one.
+/// Requires the bearer token on `routes`, if a token is configured.
 pub(crate) fn for_those_who_know<S: Clone + Send + Sync + 'static>(
     token: Option<Secret>,
     routes: Router<S>,
@@ -81,7 +79,6 @@ pub(crate) fn for_those_who_know<S: Clone + Send + Sync + 'static>(
     }
 }
 
-/// Every path. Administration is for those who show the token, if there is one.
 fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
     let change = post(change).layer(DefaultBodyLimit::max(MAX_CHANGE_BODY_BYTES));
     let migrate_tags = post(migrate_tags).layer(DefaultBodyLimit::max(MAX_KEYS_BODY_BYTES));
@@ -99,8 +96,7 @@ fn routes(api: Api, more: Router, token: Option<Secret>) -> Router {
         .merge(for_those_who_know(token, administration))
         .fallback(async || Refused::new(404, "no such path", PATHS))
         .method_not_allowed_fallback(async || {
-            let detail =
-                "change, count and migrate-tags are asked with POST, everything else with GET";
+            let detail = "use POST for change, count and migrate-tags, and GET for everything else";
             Refused::new(405, "method not allowed", detail)
         })
         .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
@@ -112,8 +108,8 @@ async fn check_token(State(token): State<Secret>, request: Request, next: Next) 
     if given.and_then(shard_api::bearer).is_some_and(|given| token.is(given)) {
         return next.run(request).await;
     }
-    let detail = "administration takes the header authorization: Bearer <token>, with the token in \
-                  the file that --token-file names";
+    let detail = "the admin API requires the header authorization: Bearer <token>, with the token \
+                  from --token-file";
     let mut response = Refused::new(401, "token required", detail).into_response();
     let scheme = HeaderValue::from_static("Bearer");
     response.headers_mut().insert(header::WWW_AUTHENTICATE, scheme);
@@ -134,7 +130,7 @@ async fn metrics(State(api): State<Api>) -> Response {
 fn metrics_text(registry: &Registry) -> Response {
     let mut text = String::new();
     if let Err(error) = prometheus_client::encoding::text::encode(&mut text, registry) {
-        tracing::warn!(%error, "cannot write the metrics");
+        tracing::warn!(%error, "cannot encode metrics");
     }
     ([(header::CONTENT_TYPE, METRICS_TYPE)], text).into_response()
 }
@@ -144,12 +140,12 @@ async fn state(State(api): State<Api>) -> Result<Json<NodeState>, Refused> {
 }
 
 async fn ring_document(State(api): State<Api>) -> Result<Json<RingDocument>, Refused> {
-    let detail = "this server has recorded none yet; a coordinator brings the first";
+    let detail = "this shard has no ring document yet; the coordinator sends the first one";
     let document = api.ownership.ask(Message::Ring).await?;
     document.map(Json).ok_or_else(|| Refused::new(404, "no ring document", detail))
 }
 
-/// Answers when the change is durable. It goes on when whoever asked has gone.
+/// Responds once the change is durable. The change completes even if the client disconnects.
 async fn change(
     State(api): State<Api>,
     Body(request): Body<shard_api::Request>,
@@ -164,7 +160,7 @@ async fn change(
     Ok(Json(Accepted {}))
 }
 
-/// Answers when what it changes is durable.
+/// Responds once the migration's writes are durable.
 async fn migrate_tags(
     State(api): State<Api>,
     Body(request): Body<TagRequest>,

@@ -1,5 +1,5 @@
-//! Shell. All that a server's directory holds, read as a start reads it and as clients ask for it.
-//! Tests that damage such a directory compare that.
+//! Shell. Creates a sample data directory and reads it back through the normal startup and read
+//! paths. Corruption tests compare the results before and after damaging a file.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -13,21 +13,21 @@ use crate::control::Opened;
 use crate::ownership::RingSource;
 use crate::unreplicated;
 
-/// The server stops so often; the last time leaves records in a journal, the others in tables.
+/// Number of times the store is opened. The last run's records stay in the WAL, the rest in tables.
 const N_LIVES: u32 = 3;
 const KEYS_A_LIFE: u32 = 400;
 const EXPIRY_MS: Option<u64> = Some(1 << 46);
-/// Keys of a life that the next one overwrites.
+/// Number of each run's keys that the next run overwrites.
 const N_OVERWRITTEN: u32 = 100;
 
-/// One thing that was asked for: what there is, or the error that came.
+/// The result of one read: the value in `Debug` format, or the error message.
 pub type Answer = Result<String, String>;
 
-/// Makes a directory with records in tables and in a journal. Some have an expiry, which has
-/// changed since the value was written.
+/// Creates a data directory with records in tables and in the WAL. Some records have an expiry that
+/// was set after the value was written.
 ///
 /// # Errors
-/// What went wrong.
+/// Returns a message if the directory cannot be opened or written.
 pub fn make(dir: &Path) -> Result<(), String> {
     for life in 0..N_LIVES {
         let Opened { store, clock, .. } = open(dir)?;
@@ -50,10 +50,10 @@ pub fn make(dir: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Starts on a directory that [`make`] made, and asks for everything.
+/// Opens a directory created by [`make`] and reads everything in it.
 ///
 /// # Errors
-/// The start is refused, with this reason.
+/// Returns a message if the directory cannot be opened.
 pub fn read(dir: &Path) -> Result<Vec<Answer>, String> {
     let Opened { store, clock, decisions, .. } = &open(dir)?;
     let n_keys = N_LIVES * (KEYS_A_LIFE - N_OVERWRITTEN) + N_OVERWRITTEN;

@@ -1,4 +1,4 @@
-//! Shell. The control thread: ownership, handoffs, administration over HTTP.
+//! Shell. The control thread, which runs the ownership actor, handoffs and the admin API.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -29,42 +29,40 @@ use crate::ownership::{
 use crate::run_error::RunError;
 use crate::transfer::{Context, HandoffMetrics, Throttle, listen};
 
-/// Where the store is in a data directory.
+/// The store's subdirectory within a data directory.
 pub(crate) const STORE_DIR: &str = "store";
-/// How much of the time for an orderly end is kept for what comes after the handoffs.
+/// The part of the shutdown grace period reserved for the steps after handoffs have drained.
 const AFTER_HANDOFFS: Duration = Duration::from_secs(1);
 
-/// A data directory that is this server's, with everything in it opened.
+/// A shard's locked and opened data directory.
 pub(crate) struct Opened {
-    /// Who this node is.
     pub(crate) identity: Identity,
     pub(crate) store: Store,
     pub(crate) clock: HybridClock,
     pub(crate) decisions: Decisions,
     /// Held until the store is closed.
     pub(crate) lock: Arc<VolumeLock>,
-    /// Where the server has several copies, that of this one.
+    /// The local replica, if the shard is replicated.
     pub(crate) copy: Option<CopyApi>,
-    /// More paths of administration.
+    /// Additional admin routes.
     pub(crate) routes: axum::Router,
 }
 
-/// What the control thread works with, beside the opened directory.
+/// The control thread's inputs other than the data directory.
 pub(crate) struct ControlParts {
     pub(crate) config: Config,
-    /// Not blocking.
+    /// Must be non-blocking.
     pub(crate) http: Listening,
-    /// Not blocking.
+    /// Must be non-blocking.
     pub(crate) peer: Listening,
-    /// To the data thread.
+    /// Sends requests to the data thread.
     pub(crate) requests: ControlSender,
-    /// For /metrics.
     pub(crate) registry: Registry,
-    /// What clients do.
+    /// Client metrics, from which the throttle detects load.
     pub(crate) clients: Arc<Metrics>,
 }
 
-/// Keeps other processes out of the data directory.
+/// Locks the data directory against other processes.
 pub(crate) fn lock(config: &Config) -> Result<Arc<VolumeLock>, RunError> {
     let lock = VolumeLock::take(&config.data_dir);
     Ok(Arc::new(lock.map_err(|error| RunError::Refused(error.into()))?))
@@ -87,7 +85,7 @@ pub(crate) fn open_parts(
     Ok(Opened { identity, store, clock, decisions, lock, copy: None, routes: axum::Router::new() })
 }
 
-/// Runs until it is time to drain.
+/// Runs the control thread's tasks until the drain signal, then shuts them down.
 pub(crate) async fn run(
     opened: Opened,
     parts: ControlParts,
@@ -104,7 +102,7 @@ pub(crate) async fn run(
     }
     let rate_limit = copy.map(|copy| copy.rate_limit).unwrap_or_default();
     let (ownership, mailbox) = Ownership::new();
-    // Told apart, so that the end of a server does not wait for what a silent peer leaves open.
+    // Handoffs drain separately, so that an unresponsive peer cannot hold up the shutdown.
     let (handoffs, handoff_token) = drain::channel();
     let context = Arc::new(Context {
         ownership: ownership.clone(),
@@ -148,7 +146,7 @@ pub(crate) async fn run(
     tasks.close();
     if timeout(config.drain_wait.saturating_sub(AFTER_HANDOFFS), tasks.wait()).await.is_err() {
         let n_left = tasks.len();
-        tracing::warn!(n_left, "handoffs were not decided in time; they go on after a restart");
+        tracing::warn!(n_left, "timed out draining handoffs; they resume after a restart");
     }
     let _ = ownership.ask(Message::Stop).await;
     actor.await.context("the ownership actor")?;

@@ -1,5 +1,5 @@
-//! Shell. Which ranges this node owns, and what it has promised about them: one durable record with
-//! one owner, the actor. Everything that changes it, or acts on it, goes through [`Ownership`].
+//! Shell. Tracks which ranges this shard owns and the state of its handoffs. A single actor owns
+//! this durable record, and all access to it goes through [`Ownership`].
 
 mod actor;
 mod admission;
@@ -34,26 +34,26 @@ pub use ring_source::RingSource;
 pub(crate) use views::segments as fuzz_segments;
 pub(crate) use volume::{VolumeError, VolumeLock};
 
-/// Messages that may wait for the actor.
+/// Capacity of the actor's mailbox.
 const MAX_WAITING: usize = 1_024;
 
-/// The way to the actor. Cheap to clone.
+/// A handle to the ownership actor. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(crate) struct Ownership {
     messages: mpsc::Sender<Message>,
     admission: watch::Receiver<Admission>,
 }
 
-/// The actor's ends of an [`Ownership`].
+/// The actor's ends of the channels in an [`Ownership`].
 #[derive(Debug)]
 pub(crate) struct Mailbox {
     messages: mpsc::Receiver<Message>,
-    /// What others see of the admission.
+    /// Publishes the admission state.
     admission: watch::Sender<Admission>,
 }
 
 impl Ownership {
-    /// The way to an actor that is to be started with the mailbox.
+    /// Creates a handle, and the mailbox with which to start the actor.
     pub(crate) fn new() -> (Self, Mailbox) {
         let (sender, messages) = mpsc::channel(MAX_WAITING);
         let waiting = Admission::Waiting("the ring document has not been read yet".into());
@@ -61,10 +61,10 @@ impl Ownership {
         (Self { messages: sender, admission: known }, Mailbox { messages, admission })
     }
 
-    /// Whether the node was admitted, recovered and serving what it owns.
+    /// Checks that the shard has recovered, is admitted and serves its ranges.
     ///
     /// # Errors
-    /// Why not.
+    /// Returns the reason if the shard is not admitted.
     pub(crate) fn readiness(&self) -> Result<(), String> {
         match &*self.admission.borrow() {
             Admission::Admitted => Ok(()),
@@ -72,10 +72,10 @@ impl Ownership {
         }
     }
 
-    /// Asks for something. What was decided is durable and in force when this returns.
+    /// Sends a request and waits until the resulting decision is durable and in effect.
     ///
     /// # Errors
-    /// The actor says why not, or it has ended.
+    /// Fails if the actor rejects the request, cannot complete it or has stopped.
     pub(crate) async fn ask<T>(
         &self,
         message: impl FnOnce(Reply<T>) -> Message,
@@ -85,7 +85,7 @@ impl Ownership {
         answer.await.unwrap_or(Err(ChangeError::Stopping))
     }
 
-    /// Says what has happened; to nobody where the actor has ended.
+    /// Sends a notification, which is dropped if the actor has stopped.
     pub(crate) async fn tell(&self, message: Message) {
         let _ = self.messages.send(message).await;
     }

@@ -1,4 +1,4 @@
-//! Pure. Why a node could not start, or ended.
+//! Pure. The fatal errors of a shard process, and their exit codes.
 
 use std::fmt::Display;
 use std::io;
@@ -7,55 +7,55 @@ use std::net::SocketAddr;
 use shell::exit;
 use store::OpenError;
 
-/// Why a node could not start, or ended.
+/// The reason that a shard failed to start or stopped unexpectedly.
 #[derive(Debug, thiserror::Error)]
 pub enum RunError {
-    /// Another process listens there.
+    /// Another process is listening on the address.
     #[error(
-        "{purpose} port: {address} is in use by another process; stop that one, or choose another \
+        "{purpose} port: {address} is in use by another process; stop it, or choose another \
          address with {option}"
     )]
     AddressInUse {
-        /// For what.
+        /// What the port is used for.
         purpose: &'static str,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
-        /// The option that says where.
+        /// The command-line option that sets the address.
         option: &'static str,
     },
-    /// The operating system lets nobody listen there.
+    /// Binding the address failed for another reason.
     #[error("{purpose} port: cannot listen on {address}: {source}; choose another with {option}")]
     Listen {
-        /// For what.
+        /// What the port is used for.
         purpose: &'static str,
-        /// Where.
+        /// The requested address.
         address: SocketAddr,
-        /// The option that says where.
+        /// The command-line option that sets the address.
         option: &'static str,
-        /// What the operating system said.
+        /// The operating system's error.
         source: io::Error,
     },
     /// The data directory could not be opened.
     #[error(transparent)]
     Open(#[from] OpenError),
-    /// The data directory is another server's, or its records do not fit together.
+    /// The data directory is locked, belongs to another shard or is inconsistent.
     #[error("{0:#}")]
     Refused(anyhow::Error),
-    /// Threads or handlers could not be made.
+    /// Threads or signal handlers could not be created.
     #[error("cannot start: {0}")]
     Start(#[source] io::Error),
-    /// A part of the process ended by itself.
-    #[error("the {part} ended by itself: {reason}")]
+    /// A component of the process stopped unexpectedly.
+    #[error("the {part} stopped unexpectedly: {reason}")]
     Ended {
-        /// Which part.
+        /// The component's name.
         part: &'static str,
-        /// Why, if it said so.
+        /// The reason it reported, if any.
         reason: String,
     },
 }
 
 impl RunError {
-    /// The exit code that says so to a supervisor.
+    /// Returns the process exit code for this error.
     #[must_use]
     pub const fn exit_code(&self) -> u8 {
         match self {

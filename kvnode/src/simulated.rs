@@ -1,5 +1,4 @@
-//! Shell. A node inside a simulation: all of it on the one thread of the simulation, on a disk
-//! that the simulation holds.
+//! Shell. Runs a whole shard on the simulation's single thread, with a simulated disk.
 
 use std::io;
 use std::sync::Arc;
@@ -23,26 +22,25 @@ use crate::executor::PublishedView;
 use crate::ownership::read_decisions;
 use crate::run_error::RunError;
 
-/// Between two looks of a store at what is to be committed and synced, at most.
+/// Maximum interval between the store's commit and sync steps, in microseconds.
 const MAX_STEP_US: u64 = 3_000;
 
-/// What a node finds outside.
+/// The environment that the simulation provides to a shard.
 pub struct Outside {
-    /// The records, synced or not.
+    /// The storage engine, including unsynced writes.
     pub engine: Arc<dyn Engine>,
-    /// Its wall clock.
+    /// The shard's wall clock.
     pub wall: Arc<dyn Clock>,
-    /// Given, at the start, the way to look at what the node serves.
+    /// Called at startup with a probe for the shard.
     pub on_start: Box<dyn FnOnce(Probe)>,
 }
 
-/// Looks at a running node from outside.
+/// Lets the simulation observe which ranges a running shard serves.
 #[derive(Debug)]
 pub struct Probe(watch::Receiver<PublishedView>);
 
 impl Probe {
-    /// On what the node executes commands at this instant; `None` where that has not changed since
-    /// the last look.
+    /// Returns the ranges being served, or `None` if the view is unchanged since the last call.
     pub fn serving(&mut self) -> Option<RangeSet> {
         if !self.0.has_changed().unwrap_or(false) {
             return None;
@@ -53,18 +51,18 @@ impl Probe {
     }
 }
 
-/// The decisions in this engine; `None` before the first.
+/// Reads the decisions stored in `engine`. Returns `None` if there are none yet.
 ///
 /// # Errors
-/// They are damaged.
+/// Fails if the decisions are corrupt.
 pub fn decisions(engine: Arc<dyn Engine>) -> Result<Option<Decisions>, StoreError> {
     read_decisions(&Store::without_thread(engine, StoreConfig::small(Durability::Always)))
 }
 
-/// The records that a command would see in this engine.
+/// Reads the version and liveness of every record in `engine`.
 ///
 /// # Errors
-/// A record is damaged.
+/// Fails if a record is corrupt.
 pub fn records(engine: Arc<dyn Engine>) -> Result<Records, StoreError> {
     let store = Store::without_thread(engine, StoreConfig::small(Durability::Always));
     let stored = store.scan(RingRange::FULL, None).map(|entry| {
@@ -76,10 +74,10 @@ pub fn records(engine: Arc<dyn Engine>) -> Result<Records, StoreError> {
     stored.collect()
 }
 
-/// Runs a node until `stop` says so; dropped, it has crashed. Must be inside a `LocalSet`.
+/// Runs a shard in a `LocalSet` until `stop` completes. Dropping the future simulates a crash.
 ///
 /// # Errors
-/// As [`crate::run`].
+/// Fails in the same cases as [`crate::run`].
 pub async fn run(
     config: &Config,
     outside: Outside,

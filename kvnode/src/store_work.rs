@@ -1,25 +1,25 @@
-//! Shell. Work of the store on a thread that may block.
+//! Shell. Async wrappers for blocking store operations.
 
 use std::time::Duration;
 
 use store::{BatchNo, Store, StoreError};
 use tokio::time::timeout;
 
-/// After so long a sync that did not cover a batch is asked for again.
+/// Delay before requesting another sync if the batch is still not durable.
 const SYNC_AGAIN: Duration = Duration::from_millis(2);
 
-/// Runs the work. A failure of the store that it must not go on after ends the process.
+/// Runs `work` on a blocking thread. A fatal storage error exits the process.
 ///
 /// # Errors
-/// Damaged records, a full disk, or the end of the runtime.
+/// Fails on corrupt records, a full disk or runtime shutdown.
 pub(crate) async fn run<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, StoreError> + Send + 'static,
 ) -> anyhow::Result<T> {
     Ok(shell::blocking::run(work).await?.map_err(StoreError::or_fatal)?)
 }
 
-/// Returns when this batch of writes is on disk. The data thread may not have sealed it yet, and
-/// what is not sealed cannot be synced: so that is asked for again.
+/// Waits until `batch` is durable. The sync request is repeated, because the data thread may not
+/// have sealed the batch yet and a sync covers only sealed batches.
 pub(crate) async fn durable(store: &Store, batch: BatchNo) {
     let mut durable = store.durable_watch();
     while store.durable() < batch {

@@ -1,4 +1,4 @@
-//! Whole nodes in this process, on loopback, for the tests of any module.
+//! Test support: complete shards that run in this process on loopback.
 
 pub(crate) mod client;
 pub(crate) mod cluster;

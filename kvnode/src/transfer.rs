@@ -1,5 +1,5 @@
-//! Shell. Handoffs as they run: a driver for each, on the side of the source or of the target, the
-//! listener for sources, and the deletion of what was given away.
+//! Shell. Executes handoffs: a source or target driver for each one, the listener that accepts
+//! connections from sources, and the deletion of records that were handed off.
 
 mod listener;
 mod metrics;
@@ -37,28 +37,28 @@ pub use rests::Rests;
 pub(crate) use throttle::Throttle;
 pub(crate) use wire::{ToTarget, check_any as fuzz_frames};
 
-/// The bounds of handoffs.
+/// Size, time and rate limits for handoffs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HandoffLimits {
-    /// Bytes of records that a scan reads at a time.
+    /// Bytes of records that a scan reads per chunk.
     pub chunk_bytes: usize,
-    /// Bytes that a source has sent and its target has not confirmed.
+    /// Maximum bytes that a source has sent but the target has not confirmed.
     pub window_bytes: u64,
-    /// Captured bytes that wait; past it writers on the ranges wait.
+    /// Maximum bytes in the capture queue. Beyond it, writes to the ranges wait.
     pub capture_bytes: usize,
-    /// How long ranges may be frozen before the target is asked to decide at once.
+    /// How long ranges may stay frozen before the target is asked to decide immediately.
     pub pause_limit: Duration,
-    /// After how long without a word a peer counts as gone.
+    /// How long the target may be silent before the source reconnects.
     pub silence_limit: Duration,
-    /// For how long records are left that are to be deleted: a change of the ring is over sooner
-    /// where nobody deletes meanwhile. A node that leaves deletes at once.
+    /// Delay before obsolete records are deleted, since deleting slows down a rebalance. A shard
+    /// that is leaving deletes immediately.
     pub trim_delay: Duration,
-    /// Records deleted in a second after that.
+    /// Maximum rate at which obsolete records are deleted.
     pub trim_records_per_second: u64,
 }
 
 impl HandoffLimits {
-    /// Sizes with which some dozens of handoffs run at a time on a small machine.
+    /// Defaults that let a small machine run a few dozen handoffs concurrently.
     pub const USUAL: Self = Self {
         chunk_bytes: 64 << 10,
         window_bytes: 8 << 20,
@@ -70,11 +70,11 @@ impl HandoffLimits {
     };
 }
 
-/// What every driver works with.
+/// State shared by all drivers.
 pub(crate) struct Context {
     pub(crate) ownership: Ownership,
     pub(crate) identity: Identity,
-    /// What sources show, where one is asked for.
+    /// The token that sources must present, if one is configured.
     pub(crate) token: Option<Secret>,
     pub(crate) store: Store,
     pub(crate) clock: HybridClock,
@@ -84,19 +84,19 @@ pub(crate) struct Context {
     pub(crate) metrics: HandoffMetrics,
     pub(crate) limits: HandoffLimits,
     pub(crate) drain: DrainToken,
-    /// All that needs the ownership actor to come to its end.
+    /// Tasks that must finish before the ownership actor stops.
     pub(crate) tasks: TaskTracker,
     pub(crate) drivers: Mutex<BTreeMap<HandoffId, DriverLinks>>,
 }
 
-/// The ways to a driver that runs.
+/// The channels to a running driver.
 pub(crate) struct DriverLinks {
     commands: mpsc::UnboundedSender<DriverCommand>,
-    /// To that of a target: connections of its source.
+    /// Delivers the source's connections. Only target drivers have it.
     connections: Option<mpsc::UnboundedSender<Greeted>>,
 }
 
-/// A connection of a source, and its greeting.
+/// A connection from a source, with its hello frame.
 type Greeted = (Link, Box<Hello>);
 
 impl Drivers for Context {

@@ -1,5 +1,5 @@
-//! Shell. Work in the background on what is on disk: removing what has expired, counting, and
-//! leaving a full disk.
+//! Shell. Background maintenance of the store: expiring records, counting keys, pruning indexes,
+//! reserving versions and reclaiming disk space.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,30 +19,30 @@ use crate::admin::CopyApi;
 use crate::executor::{ControlRequest, ControlSender, INTENTS_EXPIRY_MS};
 use crate::metrics::Metrics;
 
-/// How many due records are looked at, and removed between two commands, at a time.
+/// Maximum number of records examined, and removed between two commands, per batch.
 const SWEEP_RECORDS: usize = 256;
-/// Between two looks when nothing more is due.
+/// Delay between sweeps when no more records have expired.
 const SWEEP_PAUSE: Duration = Duration::from_millis(500);
-/// Between two looks when more is due, so that clients are served in between.
+/// Delay between sweeps when there is a backlog, so that clients are served in between.
 const SWEEP_GAP: Duration = Duration::from_millis(2);
-/// Between two reports of abandoned renames.
+/// Interval between reports of abandoned renames.
 const RENAMES_PAUSE: Duration = Duration::from_millis(500);
-/// Between two looks at the space on the disk.
+/// Interval between checks of free disk space.
 const SPACE_PAUSE: Duration = Duration::from_secs(1);
-/// Between two looks at the versions that are reserved.
+/// Interval between checks of the version reservation.
 const RESERVE_PAUSE: Duration = Duration::from_secs(1);
-/// How many records are counted before it is looked whether it is time to drain.
+/// Number of records counted between checks for shutdown.
 const COUNTED_RECORDS: u64 = 16_384;
-/// Between two counts at least.
+/// Minimum delay between key counts.
 const COUNT_PAUSE: Duration = Duration::from_secs(30);
-/// How many times longer than a count the pause after it is.
+/// Ratio of the pause after a count to the count's duration.
 const COUNT_PAUSE_FACTOR: u32 = 100;
-/// How many times longer than a piece of pruning, which blocks commits, the pause after it is.
+/// Ratio of the pause after a pruning batch, which blocks commits, to the batch's duration.
 const PRUNE_PAUSE_FACTOR: u32 = 30;
-/// Between two samples for INFO. Each one that differs has every router rebuild its table.
+/// Interval between samples for INFO. Each changed sample makes every router rebuild its table.
 const SAMPLE_PAUSE: Duration = Duration::from_secs(5);
 
-/// Begins with all of it, which ends when it is time to drain.
+/// Spawns the maintenance tasks, which run until the drain signal.
 pub(crate) fn start(
     store: &Store,
     clock: &HybridClock,
@@ -58,7 +58,7 @@ pub(crate) fn start(
     tokio::spawn(reserve_versions(clock.clone(), drain.token()));
 }
 
-/// Refreshes the figures behind INFO and WAIT: periodically, and at once when followers change.
+/// Refreshes the statistics for INFO and WAIT periodically, and whenever followers change.
 pub(crate) async fn sample(copy: Option<CopyApi>, requests: ControlSender, drain: DrainToken) {
     let mut watched = copy.as_ref().map(|copy| (copy.state.subscribe(), copy.roster.subscribe()));
     let mut replication = Replication::default();
@@ -81,12 +81,12 @@ pub(crate) async fn sample(copy: Option<CopyApi>, requests: ControlSender, drain
     }
 }
 
-/// Whether there is time for more after the pause.
+/// Sleeps for `pause`. Returns `false` if shutdown starts first.
 async fn goes_on(drain: &DrainToken, pause: Duration) -> bool {
     timeout(pause, drain.signaled()).await.is_err()
 }
 
-/// Apart from the disk's space, where a look may wait for commits.
+/// Has its own task, because the disk space check may block on commits.
 async fn reserve_versions(clock: HybridClock, drain: DrainToken) {
     loop {
         let reserved = clock.clone();
@@ -97,7 +97,7 @@ async fn reserve_versions(clock: HybridClock, drain: DrainToken) {
     }
 }
 
-/// Has what was deleted leave a full disk.
+/// Reclaims the space of deleted records when the disk is full.
 async fn manage_space(store: Store, drain: DrainToken) {
     loop {
         let managed = store.clone();
@@ -124,7 +124,7 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
         let Ok((back, due)) = look.await else { return };
         sweeper = back;
         let due = due.unwrap_or_else(|error| {
-            report(error, "cannot look for expired records");
+            report(error, "cannot scan for expired records");
             Due::default()
         });
         if !due.keys.is_empty() {
@@ -140,26 +140,26 @@ async fn sweep(store: Store, clock: HybridClock, requests: ControlSender, drain:
     }
 }
 
-/// Has abandoned renames reported to routers, and drops the index entries of finished ones.
+/// Triggers reports of abandoned renames to routers, and prunes index entries of finished ones.
 async fn report_renames(store: Store, requests: ControlSender, drain: DrainToken) {
     let mut had_finished = false;
     while goes_on(&drain, RENAMES_PAUSE).await {
         let (reported, answer) = oneshot::channel();
         let _ = requests.send(ControlRequest::ReportRenames { reported });
         let Ok(has_finished) = answer.await else { return };
-        // One round later, their removal has been committed.
+        // Wait one round, so that their removal has been committed.
         if std::mem::replace(&mut had_finished, has_finished) {
             let store = store.clone();
             match shell::blocking::run(move || store.prune_index_from(INTENTS_EXPIRY_MS)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => report(error, "cannot prune the index of renames"),
+                Ok(Err(error)) => report(error, "cannot prune the rename index"),
                 Err(_) => return,
             }
         }
     }
 }
 
-/// Counts live keys now and then, for metrics and INFO.
+/// Periodically counts live keys for metrics and INFO.
 async fn count(
     store: Store,
     clock: HybridClock,
@@ -191,8 +191,8 @@ async fn count(
     }
 }
 
-/// Drops the index entries of deleted and overwritten records if they are the majority. With long
-/// TTLs they would otherwise take space for as long.
+/// Drops the index entries of deleted and overwritten records if they are the majority. They would
+/// otherwise take up space until their TTLs elapse.
 async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
     let sweeper = Sweeper::new(store);
     let check = shell::blocking::run(move || (sweeper.is_mostly_stale(n_expiring), sweeper));
@@ -203,7 +203,7 @@ async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
         sweeper = match piece.await {
             Ok((Ok(true), sweeper)) => sweeper,
             Ok((Ok(false), _)) | Err(_) => return,
-            Ok((Err(error), _)) => return report(error, "cannot prune the index of expiries"),
+            Ok((Err(error), _)) => return report(error, "cannot prune the expiry index"),
         };
         if !goes_on(&drain, started.elapsed() * PRUNE_PAUSE_FACTOR).await {
             return;
@@ -211,7 +211,7 @@ async fn prune(store: Store, n_expiring: u64, drain: DrainToken) {
     }
 }
 
-/// `None` where it is time to drain.
+/// Counts all keys in batches. Returns `None` if shutdown interrupts the count.
 fn count_in_pieces(
     store: &Store,
     now_ms: u64,
@@ -236,7 +236,7 @@ fn count_in_pieces(
     Ok(Some((total, Stored { databases, bytes: total.bytes })))
 }
 
-/// The store has told what it could not read.
+/// Exits on a fatal error. Others are logged at debug level, as the store has reported them.
 fn report(error: StoreError, what: &str) {
     let error = error.or_fatal();
     tracing::debug!(%error, "{what}");

@@ -1,4 +1,4 @@
-//! Shell. Bodies of requests and answers: JSON, and problems as `application/problem+json`.
+//! Shell. JSON request bodies, and `application/problem+json` error responses.
 
 use std::time::Duration;
 
@@ -13,10 +13,9 @@ use shard_api::Problem;
 use super::problem::problem_of;
 use crate::ownership::ChangeError;
 
-/// How long a request's body may take to come.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A refusal on its way out.
+/// An error response of the admin API.
 #[derive(Debug)]
 pub(crate) struct Refused(pub(crate) Problem);
 
@@ -38,17 +37,17 @@ impl IntoResponse for Refused {
         let status = StatusCode::from_u16(problem.status);
         let status = status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
         if status.is_server_error() {
-            tracing::warn!(%problem, "a request of the administration API failed");
+            tracing::warn!(%problem, "admin request failed");
         } else {
-            tracing::debug!(%problem, "refused a request of the administration API");
+            tracing::debug!(%problem, "admin request rejected");
         }
         let content_type = [(header::CONTENT_TYPE, "application/problem+json")];
         (status, content_type, Json(problem)).into_response()
     }
 }
 
-/// The body of a request, as JSON that says that it is JSON: so a web page that a user has open
-/// cannot make its browser send one here.
+/// A JSON request body. The JSON content type is required, which prevents cross-site requests from
+/// web pages.
 pub(crate) struct Body<T>(pub(crate) T);
 
 impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
@@ -63,21 +62,20 @@ impl<T: DeserializeOwned, S: Send + Sync> FromRequest<S> for Body<T> {
         let body = tokio::time::timeout(BODY_TIMEOUT, Bytes::from_request(request, state));
         let body = body.await.map_err(|_| {
             let seconds = BODY_TIMEOUT.as_secs();
-            let detail = format!("the body did not come within {seconds} s; send it again");
+            let detail = format!("the request body did not arrive within {seconds} s; retry");
             Refused::new(408, "request timeout", detail)
         })?;
         let body = body.map_err(|error| match error.status().as_u16() {
             413 => Refused::new(
                 413,
                 "body too large",
-                format!("{place} takes less than that; nothing of it was done"),
+                format!("the body exceeds the limit of {place}; nothing was applied"),
             ),
             status => Refused::new(status, "unreadable body", error.body_text()),
         })?;
         serde_json::from_slice(&body).map(Self).map_err(|error| {
-            let detail = format!(
-                "the body is not what {place} takes: {error}; run the same release everywhere"
-            );
+            let detail =
+                format!("invalid body for {place}: {error}; run the same release everywhere");
             Refused::new(400, "malformed request", detail)
         })
     }

@@ -1,4 +1,4 @@
-//! Shell. What one of several copies of a server answers over HTTP, whether it leads or not.
+//! Shell. The HTTP endpoints and metrics of a replica, whether it is leader or follower.
 
 use std::io;
 use std::sync::Arc;
@@ -21,10 +21,10 @@ use super::long_poll::Known;
 use super::{for_those_who_know, metrics_text};
 use crate::transfer::RateLimit;
 
-/// A host has one copy of a server at most.
+/// A host runs at most one replica of each shard.
 const MAX_COPIES: usize = ring::MAX_MEMBERS;
 
-/// What requests are answered from.
+/// State shared between a replica and its request handlers.
 #[derive(Clone)]
 pub(crate) struct CopyApi {
     pub(crate) state: watch::Sender<CopyState>,
@@ -40,12 +40,12 @@ impl CopyApi {
         Self { state, roster: watch::Sender::new(roster), metrics, rate_limit }
     }
 
-    /// The paths that all copies have.
+    /// Returns the routes that every replica serves.
     pub(crate) fn routes(&self) -> Router {
         Router::new().route("/admin/v1/copy", post(exchange)).with_state(self.clone())
     }
 
-    /// Tells handoffs what each roster says of other servers.
+    /// Forwards the peer addresses and rate limit of each membership update to the handoff drivers.
     pub(crate) fn relay_peers(&self, to: watch::Sender<Peers>) -> impl Future<Output = ()> + use<> {
         let mut rosters = self.roster.subscribe();
         rosters.mark_changed();
@@ -60,9 +60,9 @@ impl CopyApi {
         }
     }
 
-    /// The followers of this replica while it leads, given the previous result.
+    /// Returns this leader's follower counts, given the previous result.
     pub(crate) fn replication(&self, previous: Replication) -> Replication {
-        // The roster shrinks before the voters do, so routers hear of a smaller quorum early.
+        // The membership shrinks before the voter set does, so routers see a smaller quorum early.
         if self.roster.borrow().wanted.len() < 2 {
             return Replication::default();
         }
@@ -79,7 +79,7 @@ impl CopyApi {
         Replication { followers: u8::try_from(complete).unwrap_or(u8::MAX), quorum_followers: 1 }
     }
 
-    /// Goes by this roster, unless it was late.
+    /// Adopts the membership, unless it is older than the current one.
     fn take(&self, roster: Roster) -> Result<(), Refused> {
         limit_copies(roster.addresses.len().max(roster.wanted.len()))?;
         self.roster.send_if_modified(|known| {
@@ -89,15 +89,15 @@ impl CopyApi {
     }
 }
 
-/// Refuses more than a server can have.
+/// Rejects a replica count above [`MAX_COPIES`].
 pub(crate) fn limit_copies(n_copies: usize) -> Result<(), Refused> {
     if n_copies > MAX_COPIES {
-        return Err(Refused::new(400, "too many copies", format!("name at most {MAX_COPIES}")));
+        return Err(Refused::new(400, "too many copies", format!("the limit is {MAX_COPIES}")));
     }
     Ok(())
 }
 
-/// What is counted of a copy.
+/// The metrics of one replica.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct CopyMetrics {
     pub(crate) term: Gauge,
@@ -113,23 +113,22 @@ pub(crate) struct CopyMetrics {
 }
 
 impl CopyMetrics {
-    /// Has the registry show them.
     pub(crate) fn register(&self, registry: &mut Registry) {
         let (registry, it) = (registry.sub_registry_with_prefix("ringkv_copy"), self.clone());
-        registry.register("term", "Grows with each election", it.term);
-        registry.register("leads", "1 if this copy acts as the server", it.leads);
-        registry.register("leader_changes", "New leaders that it has seen", it.leader_changes);
-        registry.register("entries", "Entries of the log that it has applied", it.entries);
-        registry.register("complete", "Of a leader: copies that vote and keep up", it.complete);
-        registry.register("lag_seconds", "Of a leader: how far the last voter is behind", it.lag);
-        registry.register("lease_seconds", "Of a leader: what is left of its lease", it.lease);
-        registry.register("filling", "Copies that are getting its files", it.filling);
-        registry.register("fill_bytes", "Bytes of files that it has sent", it.fill_bytes);
-        registry.register("differences", "Copies found with other records", it.differences);
+        registry.register("term", "Current Raft term", it.term);
+        registry.register("leads", "1 if this replica is the leader", it.leads);
+        registry.register("leader_changes", "Leader changes observed", it.leader_changes);
+        registry.register("entries", "Log entries applied", it.entries);
+        registry.register("complete", "Voters in sync (leader only)", it.complete);
+        registry.register("lag_seconds", "Lag of the slowest voter (leader only)", it.lag);
+        registry.register("lease_seconds", "Remaining lease time (leader only)", it.lease);
+        registry.register("filling", "Outgoing snapshot transfers in progress", it.filling);
+        registry.register("fill_bytes", "Snapshot bytes sent", it.fill_bytes);
+        registry.register("differences", "Replicas found to have diverged", it.differences);
     }
 }
 
-/// Answers for a copy until it is to act as the server.
+/// Serves health, metrics and the replica routes until this replica becomes leader.
 pub(crate) async fn serve_follower(
     listener: Listening,
     api: CopyApi,
@@ -146,8 +145,8 @@ pub(crate) async fn serve_follower(
     let routes = for_those_who_know(token, api.routes())
         .route("/healthz", get(async || "ok\n"))
         .route("/metrics", get(metrics))
-        .fallback(async || (StatusCode::SERVICE_UNAVAILABLE, "this copy does not lead\n"));
-    // No drain, which would wait for whoever has begun a request.
+        .fallback(async || (StatusCode::SERVICE_UNAVAILABLE, "this replica is not the leader\n"));
+    // Never drain: waiting for requests in flight would delay the new leader.
     let (_drain, never) = shell::drain::channel();
     tokio::select! {
         () = shard_api::serve(listener, routes, never) => {}
@@ -156,7 +155,7 @@ pub(crate) async fn serve_follower(
     Ok(())
 }
 
-/// Answers when there are news, or after a while.
+/// Accepts a membership update and long-polls the replica's state.
 async fn exchange(
     State(api): State<CopyApi>,
     Query(known): Query<Known>,
@@ -171,7 +170,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_follower_is_promised_only_while_commits_need_one() {
+    fn reports_a_quorum_follower_only_while_commits_need_one() {
         let (api, mut replication) = (CopyApi::new(Roster::default()), Replication::default());
         // From one replica to three, through a replacement, and back.
         let steps = [(1, 1, 0), (3, 1, 0), (3, 0, 0), (3, 3, 1), (3, 0, 1), (3, 3, 1), (1, 3, 0)];
@@ -184,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_roster_that_is_late_or_too_long_changes_nothing() {
+    fn stale_or_oversized_membership_is_ignored() {
         let roster =
             |version, n| Roster { version, wanted: vec![String::new(); n], ..Roster::default() };
         let api = CopyApi::new(Roster::default());

@@ -1,4 +1,4 @@
-//! Shell. Answers that wait for news.
+//! Shell. Long polling of state that carries a generation number.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use serde::Deserialize;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-/// Without news the asker gets what it has after so long: a sign of life.
+/// After this long the unchanged state is returned, which serves as a heartbeat.
 const WAIT: Duration = Duration::from_secs(1);
 
-/// The query of such a request.
+/// The query string of a long poll.
 #[derive(Deserialize)]
 pub(crate) struct Known {
-    /// The generation that the asker has.
+    /// The last generation that the client has seen.
     after: Option<u64>,
 }
 
 impl Known {
-    /// The state, as soon as it has another `generation`, or after a while.
+    /// Returns the state as soon as its generation differs from the client's, or after [`WAIT`].
     pub(crate) async fn news<T: Clone>(
         &self,
         state: &watch::Sender<T>,

@@ -1,11 +1,10 @@
-//! Pure. Why a change was not done, as an answer over HTTP.
+//! Pure. Maps a failed change to an HTTP problem response.
 
 use handoff::Refusal;
 use shard_api::Problem;
 
 use crate::ownership::ChangeError;
 
-/// The answer to whoever asked for the change.
 pub(super) fn problem_of(error: &ChangeError) -> Problem {
     let (status, title) = match error {
         ChangeError::Refused(refusal) => match refusal {
@@ -18,7 +17,7 @@ pub(super) fn problem_of(error: &ChangeError) -> Problem {
             | Refusal::ImpossibleEpoch { .. } => (400, "impossible request"),
             Refusal::UnknownHandoff { .. } => (404, "unknown handoff"),
             Refusal::TooManyHandoffs | Refusal::Preparing => (503, "busy"),
-            // The rest is about what this server has decided already.
+            // All other errors are conflicts with this shard's earlier decisions.
             _ => (409, "refused"),
         },
         ChangeError::Stopping => (503, "stopping"),

@@ -1,5 +1,4 @@
-//! What a whole node answers over HTTP. That it does what it is asked for is shown by the tests of
-//! `transfer`.
+//! Tests of a running shard's HTTP API. The `transfer` tests cover the effects of changes.
 
 use handoff::{HandoffId, Incarnation, MAX_TERM};
 use ring::MAX_EPOCH;
@@ -12,14 +11,14 @@ use crate::tests::cluster::Cluster;
 const JSON: &str = "content-type: application/json";
 const TERM: &str = r#""term""#;
 
-/// A node that nobody has asked for anything.
+/// Starts a shard that has received no requests.
 fn new_node() -> Cluster {
     let mut cluster = Cluster::new(Durability::Always);
     cluster.start("a");
     cluster
 }
 
-/// The body of a change.
+/// Builds the JSON body of a change request.
 fn body(cluster: &Cluster, term: &str, change: &str) -> String {
     let incarnation = cluster.server("a").incarnation;
     format!(r#"{{"term":{term},"incarnation":"{incarnation}","change":{change}}}"#)
@@ -31,7 +30,7 @@ fn check_problem(cluster: &Cluster, head: &str, body: &[u8], status: u16, says: 
     assert!(answered.contains("content-type: application/problem+json"), "{head}: {answered}");
     let problem: Problem = serde_json::from_str(&body).unwrap();
     assert_eq!(problem.status, status);
-    assert!(problem.detail.contains(says), "{head} does not say {says:?}: {problem}");
+    assert!(problem.detail.contains(says), "{head} does not contain {says:?}: {problem}");
 }
 
 fn check_text(cluster: &Cluster, path: &str, status: u16, says: &str) {
@@ -48,14 +47,14 @@ fn health_readiness_and_metrics_are_text() {
     check_text(&cluster, "/healthz", 200, "ok\n");
     check_text(&cluster, "/readyz", 503, &format!("{}\n", state.admission_error.unwrap()));
     check_text(&cluster, "/metrics", 200, "# EOF\n");
-    check_problem(&cluster, "GET /admin/v1/ring HTTP/1.1", b"", 404, "a coordinator brings");
+    check_problem(&cluster, "GET /admin/v1/ring HTTP/1.1", b"", 404, "coordinator sends");
     let reply = cluster.client().ask_node("a", &["GET", "k"]).unwrap();
     assert!(format!("{reply:?}").contains("LOADING "), "{reply:?}");
     check_text(&Cluster::of(&["a"], Durability::Always), "/readyz", 200, "ready\n");
 }
 
 #[test]
-fn a_page_of_somebody_else_changes_nothing() {
+fn cross_origin_requests_are_rejected() {
     let cluster = new_node();
     for path in ["/admin/v1/change", "/admin/v1/count", "/nowhere"] {
         let head = format!("POST {path} HTTP/1.1\r\norigin: http://example.org");
@@ -64,7 +63,7 @@ fn a_page_of_somebody_else_changes_nothing() {
 }
 
 #[test]
-fn a_refusal_reaches_the_client_as_it_is() {
+fn ownership_errors_reach_the_client_unchanged() {
     let cluster = new_node();
     let incarnation = cluster.server("a").incarnation;
     let ask = |term, incarnation, change| {
@@ -91,7 +90,7 @@ fn a_refusal_reaches_the_client_as_it_is() {
 }
 
 #[test]
-fn what_is_no_request_is_a_problem_with_a_remedy() {
+fn invalid_requests_get_a_problem_with_a_remedy() {
     let cluster = new_node();
     for (request, status, says) in [
         ("GET /none", 404, "/admin/v1/state"),
@@ -114,7 +113,7 @@ fn what_is_no_request_is_a_problem_with_a_remedy() {
     let unknown = body(&cluster, "1", r#""none""#);
     let twice = format!("{sound} {{}}");
     for body in ["", "{", "[]", "{}", r#"{"term":1}"#, &negative, &unknown, &twice, "\u{0}"] {
-        check_problem(&cluster, &change, body.as_bytes(), 400, "POST /admin/v1/change takes");
+        check_problem(&cluster, &change, body.as_bytes(), 400, "for POST /admin/v1/change");
     }
     let (start, last) = (format!("{:032x}", 2), format!("{:032x}", 1));
     let ranges = format!(r#"[{{"start":"{start}","last":"{last}"}}]"#);
@@ -124,7 +123,7 @@ fn what_is_no_request_is_a_problem_with_a_remedy() {
 }
 
 #[test]
-fn administration_asks_for_the_token() {
+fn admin_api_requires_the_token() {
     let token = Secret::new(b"t0ken").unwrap();
     let cluster = Cluster::guarded(&["a"], Durability::Always, Some(token));
     let body = body(&cluster, "9", TERM);
@@ -146,8 +145,8 @@ fn bodies_are_bounded() {
     let cluster = new_node();
     for (path, bound) in [("count", MAX_BODY_BYTES), ("change", MAX_CHANGE_BODY_BYTES)] {
         let head = format!("POST /admin/v1/{path} HTTP/1.1\r\n{JSON}");
-        check_problem(&cluster, &head, &vec![b' '; bound], 400, "takes");
-        check_problem(&cluster, &head, &vec![b' '; bound + 1], 413, "less");
+        check_problem(&cluster, &head, &vec![b' '; bound], 400, "invalid body");
+        check_problem(&cluster, &head, &vec![b' '; bound + 1], 413, "exceeds the limit");
     }
 }
 

@@ -1,5 +1,5 @@
-//! Shell. The sole owner of a node's decisions. It takes what has come, decides all of it, makes
-//! the decisions durable once, puts them in force at the data thread, and only then answers.
+//! Shell. The sole writer of a shard's decisions. The actor handles a batch of messages, persists
+//! the result with one write, publishes it to the data thread, and only then replies.
 
 mod changes;
 mod trimming;
@@ -23,10 +23,10 @@ use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
 use changes::Preparation;
 use trimming::Trims;
 
-/// Messages decided with one durable write.
+/// Maximum number of messages handled per durable write.
 const MAX_BATCH: usize = 64;
 
-/// What an actor works with, beside its decisions.
+/// The actor's dependencies.
 pub(crate) struct Environment {
     pub(crate) ownership: Ownership,
     pub(crate) store: Store,
@@ -35,9 +35,9 @@ pub(crate) struct Environment {
     pub(crate) drivers: Arc<dyn Drivers>,
     pub(crate) peers: watch::Sender<Peers>,
     pub(crate) ring: Arc<RingReader>,
-    /// Told when the ring document is to be read again.
+    /// Triggers another read of the ring document.
     pub(crate) read_ring: Arc<Notify>,
-    /// For how long records are left that are to be deleted.
+    /// Delay before obsolete records are deleted.
     pub(crate) trim_delay: Duration,
 }
 
@@ -45,9 +45,9 @@ struct Actor {
     env: Environment,
     decisions: Decisions,
     admission: Admission,
-    /// What others see of it.
+    /// Publishes `admission` to the handles.
     seen: watch::Sender<Admission>,
-    /// Set when a peer or a disk went back behind its promise; the node serves nothing then.
+    /// Set if a peer or the disk contradicts a recorded decision. The shard then serves nothing.
     contradiction: Option<String>,
     published: Segments,
     progress: BTreeMap<HandoffId, Arc<Mutex<Progress>>>,
@@ -58,11 +58,11 @@ struct Actor {
     after: Vec<Action>,
 }
 
-/// What is done once the decisions are durable and in force. Writes made before that are in a batch
-/// up to the given one.
+/// Work deferred until the decisions are durable and in effect. The batch number covers every write
+/// made before that.
 type Action = Box<dyn FnOnce(&mut Actor, BatchNo) + Send>;
 
-/// Starts the actor, and the drivers of handoffs that are not finished.
+/// Starts the actor and the drivers of unfinished handoffs.
 pub(crate) async fn start(
     env: Environment,
     decisions: Decisions,
@@ -88,8 +88,8 @@ pub(crate) async fn start(
 }
 
 impl Actor {
-    /// After a restart: the clock above what came with ranges, captures before anything is served,
-    /// and every handoff that is not finished goes on.
+    /// Restores state after a restart: raises the clock above all received versions and restarts
+    /// unfinished handoffs, whose captures must open before anything is served.
     async fn resume(&mut self) {
         self.raise_clock(self.decisions.version_floor());
         let handoffs = self.decisions.handoffs().iter();
@@ -99,8 +99,8 @@ impl Actor {
             self.start_driver(id);
         }
         self.tell_dead();
-        // An elected copy has all that its server ever recorded, and the source of the ring
-        // document may be away (docs/adr/0019-hosts-on-kubernetes.md).
+        // An elected leader has everything its shard ever recorded, so it need not wait for the
+        // ring source, which may be unreachable (docs/adr/0019-hosts-on-kubernetes.md).
         let is_elected = self.env.store.lease().is_some();
         if is_elected && self.decisions.ring().is_some_and(|it| self.decisions.admit(it).is_ok()) {
             self.admission = Admission::Admitted;
@@ -135,7 +135,7 @@ impl Actor {
 
     async fn handle(&mut self, message: Message) {
         match message {
-            // What was decided just before may not be durable yet.
+            // Deferred, because earlier decisions in this batch are not durable yet.
             Message::State(reply) => self.then(move |actor, _| {
                 let _ = reply.send(Ok(actor.state()));
             }),
@@ -173,7 +173,7 @@ impl Actor {
         }
     }
 
-    /// Makes durable what was decided, puts it in force, then answers and acts.
+    /// Persists and publishes the decisions, then runs the deferred replies and actions.
     async fn settle(&mut self) {
         if self.decisions.take_changed() {
             self.persist().await;
@@ -182,7 +182,7 @@ impl Actor {
         if let Some(lease) = self.env.store.lease()
             && let Err(arrived) = lease.check(&Cell::default())
         {
-            // Else another copy may have decided otherwise by now.
+            // Without the lease, another replica may have decided differently by now.
             lease.wait(arrived).await;
         }
         for action in std::mem::take(&mut self.after) {
@@ -216,7 +216,7 @@ impl Actor {
         });
     }
 
-    /// A contradiction is not answered and forgotten: somebody may own what this node serves.
+    /// Converts the error. A contradiction also stops serving: another shard may own these ranges.
     fn check(&mut self, id: HandoffId, refusal: Refusal) -> ChangeError {
         if let Refusal::Contradiction { contradiction, .. } = &refusal {
             tracing::error!(%id, contradiction, "a handoff contradicts its record");
@@ -227,10 +227,10 @@ impl Actor {
         refusal.into()
     }
 
-    /// A failure ends the process: only a restart finds out what is on disk.
+    /// Exits the process on failure, because only a restart can determine what reached the disk.
     async fn persist(&mut self) {
         if let Err(violation) = invariants::one_handoff(&self.decisions) {
-            tracing::error!(%violation, "a bug: the process ends before this is recorded");
+            tracing::error!(%violation, "invariant violated; exiting without persisting");
             std::process::exit(i32::from(shell::exit::FAILURE));
         }
         let (store, decisions) = (self.env.store.clone(), self.decisions.clone());
@@ -240,11 +240,12 @@ impl Actor {
             Ok(Err(error)) => error.to_string(),
             Err(error) => error.to_string(),
         };
-        tracing::error!(error, "the process ends, because a decision could not be made durable");
+        tracing::error!(error, "cannot persist a decision; exiting");
         std::process::exit(i32::from(shell::exit::STORAGE));
     }
 
-    /// Puts the decisions in force. Returns the newest batch that may hold a write made before.
+    /// Publishes the decisions to the data thread. Returns the newest batch that may hold an
+    /// earlier write, or 0 if nothing changed.
     async fn publish(&mut self) -> BatchNo {
         if let Some(contradiction) = &self.contradiction {
             self.admission = Admission::Waiting(contradiction.clone());
@@ -266,7 +267,7 @@ impl Actor {
 
     fn raise_clock(&self, version: u64) {
         if let Err(error) = self.env.clock.observe(version) {
-            tracing::error!(%error, "a handoff came with an impossible clock");
+            tracing::error!(%error, "a handoff carried an invalid clock value");
         }
     }
 
@@ -282,10 +283,10 @@ impl Actor {
         match verdict {
             Ok(()) if is_admitted => {}
             Ok(()) => {
-                tracing::info!("admitted: this server serves what it owns");
+                tracing::info!("admitted: the shard now serves its ranges");
                 self.admission = Admission::Admitted;
             }
-            // Once admitted, only what says that this volume must not serve ends it.
+            // Admission is revoked only by proof that this volume must not serve.
             Err(handoff::NotAdmitted::Unread { .. } | handoff::NotAdmitted::Bootstrapping)
                 if is_admitted => {}
             Err(error) => {
@@ -307,7 +308,7 @@ impl Actor {
         }
     }
 
-    /// Whether a handoff comes to this node and is not decided, or is just being accepted.
+    /// Returns whether this shard is the handoff's target and is preparing or has yet to decide.
     fn is_receiving(&self, id: HandoffId) -> bool {
         let handoff = self.decisions.handoffs().get(&id);
         handoff.and_then(handoff::Handoff::target).is_some_and(TargetState::is_open)

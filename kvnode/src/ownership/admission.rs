@@ -1,5 +1,5 @@
-//! Shell. The node's own live reads of the committed ring document: until one admits it, and
-//! whenever the coordinator says that there is a new one.
+//! Shell. Polls the committed ring document until the shard is admitted, and rereads it whenever
+//! the coordinator announces a new one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use tokio::sync::Notify;
 use super::{Message, Ownership, RingReader};
 use crate::executor::Admission;
 
-/// Between two reads, as long as none admits the node; they double.
+/// Initial delay between reads. It doubles up to [`MAX_PAUSE`].
 const MIN_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(2);
 
-/// Reads until the end of the process. `again` asks for another read at once.
+/// Runs until shutdown. Notifying `again` triggers an immediate read.
 pub(crate) async fn run(
     ownership: Ownership,
     source: Arc<RingReader>,
@@ -28,7 +28,7 @@ pub(crate) async fn run(
             read = source.read() => read,
             () = drain.signaled() => return,
         };
-        // An elected copy is admitted before its first read.
+        // An elected leader is admitted before its first read, but still needs the document.
         let is_read = read.is_ok();
         ownership.tell(Message::RingRead(read)).await;
         let is_done = *admission.borrow_and_update() == Admission::Admitted && is_read;
@@ -51,7 +51,7 @@ mod tests {
     use crate::ownership::RingSource;
 
     #[tokio::test]
-    async fn a_node_that_is_admitted_reads_until_it_has_the_document() {
+    async fn admitted_shard_polls_until_a_read_succeeds() {
         let (ownership, mut mailbox) = Ownership::new();
         mailbox.admission.send_replace(Admission::Admitted);
         let nowhere = Arc::new(RingReader::new(RingSource::Coordinator("no address".into()), None));
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn pauses_between_reads_are_bounded() {
+    fn backoff_is_capped() {
         let pauses = std::iter::successors(Some(MIN_PAUSE), |pause| Some(longer(*pause)));
         let pauses: Vec<u128> = pauses.take(8).map(|pause| pause.as_millis()).collect();
         assert_eq!(pauses, [50, 100, 200, 400, 800, 1_600, 2_000, 2_000]);

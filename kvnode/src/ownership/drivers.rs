@@ -1,4 +1,4 @@
-//! Shell. Those who carry out what is decided here.
+//! Shell. The interface through which the ownership actor runs handoffs and trim jobs.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -9,35 +9,35 @@ use ring::RangeSet;
 
 use super::Progress;
 
-/// What a driver is told beside what its peer says.
+/// A command from the actor to a handoff driver.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum DriverCommand {
-    /// Drop the handoff, refuse it, or make the target decide.
+    /// Drop or refuse the handoff, or ask the target to decide if the source is frozen.
     Cancel,
-    /// The other side is declared dead.
+    /// The peer has been declared dead.
     PeerDead,
 }
 
-/// Records to delete now.
+/// A set of records to delete.
 #[derive(Clone, Debug)]
 pub(crate) struct TrimJob {
     pub(crate) id: HandoffId,
     pub(crate) kind: TrimKind,
     pub(crate) ranges: RangeSet,
     pub(crate) max_version: Version,
-    /// Set when the ranges are wanted for something else.
+    /// Set to abort the job when the ranges are needed again.
     pub(crate) stop: Arc<AtomicBool>,
 }
 
-/// One driver for each handoff that is not finished, and what is deleted after them.
+/// Runs one driver per unfinished handoff, and the trim jobs that follow handoffs.
 pub(crate) trait Drivers: Send + Sync {
-    /// Starts a driver. The capture that a copying source needs is asked for before this returns,
-    /// so that it is in force before anything that is published later.
+    /// Starts a driver. A copying source requests its capture before this returns, so the capture
+    /// takes effect before anything that is published later.
     fn start(self: Arc<Self>, id: HandoffId, handoff: &Handoff, progress: Arc<Mutex<Progress>>);
 
-    /// Tells the driver of this handoff, if one runs.
+    /// Sends a command to the handoff's driver, if it is running.
     fn tell(&self, id: HandoffId, command: DriverCommand);
 
-    /// Starts a deletion, whose end is told to the actor.
+    /// Starts a trim job, which notifies the actor when it finishes.
     fn trim(self: Arc<Self>, job: TrimJob);
 }

@@ -1,9 +1,10 @@
-//! Shell. The decisions of stores up to format 5. They are in two files, `decisions.a` and
-//! `decisions.b`, which were written in turn.
+//! Shell. Reads the decisions of store formats up to 5, which wrote them alternately to
+//! `decisions.a` and `decisions.b`.
 //!
-//! Each decision has a number, which the store knew first. So a store that has lost its newest data
-//! is found out, and so are decisions that are gone from both files. Some went to disk here and in
-//! the store at the same time; where the store does not know such a number, it was not made.
+//! Each decision has a sequence number (its stamp), which was written to the store first. This
+//! detects both a store that lost its newest data and decisions missing from both files. Some
+//! decisions were written to the file and the store concurrently; these count only if the store has
+//! their stamp.
 //!
 //! Format: version byte, length and CRC-32 of the JSON (4 bytes each, big-endian), the JSON, zeros.
 
@@ -23,18 +24,18 @@ const FORMAT: u8 = 1;
 #[derive(Debug, Deserialize)]
 struct Written {
     stamp: u64,
-    /// Perhaps not made, if the store does not know it.
+    /// Written concurrently with the stamp, so uncommitted if the store lacks that stamp.
     #[serde(default)]
     together: bool,
     decisions: Decisions,
 }
 
-/// The newest decisions that were made; `None` where there are none.
+/// Returns the newest committed decisions, or `None` if there are none.
 pub(super) fn read(dir: &Path, store: &Store) -> Result<Option<Decisions>, VolumeError> {
     let damaged = |detail: String| VolumeError::Damaged { path: dir.join(FILES[0]), detail };
     let stamp = store.fact(Fact::Stamp).map_err(|error| damaged(error.to_string()))?;
     let stamp = stamp.map_or(Ok([0; 8]), |stamp| stamp[..].try_into());
-    let stamp = stamp.map_err(|_| damaged("the stamp has an impossible length".to_owned()))?;
+    let stamp = stamp.map_err(|_| damaged("the stamp has an invalid length".to_owned()))?;
     let known = u64::from_be_bytes(stamp);
     let [a, b] = FILES.map(|name| read_file(&dir.join(name)));
     let found: Vec<_> = [a?, b?].into_iter().flatten().collect();
@@ -44,23 +45,23 @@ pub(super) fn read(dir: &Path, store: &Store) -> Result<Option<Decisions>, Volum
     };
     let Some(newest) = found.into_iter().filter(was_made).max_by_key(|written| written.stamp)
     else {
-        // The first decision of all, the incarnation, may have been torn.
+        // The very first write, which records the incarnation, may have been torn.
         let is_new = known <= 1;
-        let detail = format!("no whole copy is left of the {known} decisions made");
+        let detail = format!("no intact file remains after {known} decisions");
         return if is_new { Ok(None) } else { Err(damaged(detail)) };
     };
     if newest.stamp > known {
         let (dir, decided) = (dir.to_owned(), newest.stamp);
         return Err(VolumeError::StoreBehind { dir, store: known, decided });
     }
-    // The store may be one ahead: the process ended between the two.
+    // The store may be one ahead if the process crashed between the two writes.
     if newest.stamp.saturating_add(1) < known {
-        return Err(damaged(format!("the newest of {known} decisions is gone")));
+        return Err(damaged(format!("the newest of {known} decisions is missing")));
     }
     Ok(Some(newest.decisions))
 }
 
-/// Once the store has what they say.
+/// Removes both files. Call only after their contents are in the store.
 pub(super) fn remove(dir: &Path) -> Result<(), VolumeError> {
     for path in FILES.map(|name| dir.join(name)) {
         if_there(fs::remove_file(&path)).map_err(|source| VolumeError::Io { path, source })?;
@@ -68,41 +69,41 @@ pub(super) fn remove(dir: &Path) -> Result<(), VolumeError> {
     Ok(())
 }
 
-/// `None` where it holds nothing whole. A file of another format ends the start.
+/// Returns `None` if the file is missing or corrupt, and an error if its format is newer.
 fn read_file(path: &Path) -> Result<Option<Written>, VolumeError> {
     let io_error = |source| VolumeError::Io { path: path.to_owned(), source };
     let Some(bytes) = if_there(fs::read(path)).map_err(io_error)? else { return Ok(None) };
     match (decode(&bytes), bytes.first()) {
         (Ok(written), _) => Ok(Some(written)),
-        // Zero is what a file that was never written to begins with.
+        // A file that was never written starts with zero.
         (Err(_), Some(&format)) if format > FORMAT => {
             let path = path.to_owned();
             Err(VolumeError::Format { path, found: format, supported: FORMAT })
         }
         (Err(detail), _) => {
-            tracing::warn!(path = %path.display(), detail, "a copy of the decisions is not whole");
+            tracing::warn!(path = %path.display(), detail, "a decisions file is corrupt");
             Ok(None)
         }
     }
 }
 
 fn decode(bytes: &[u8]) -> Result<Written, String> {
-    let cut = || "it is cut short".to_owned();
+    let cut = || "the file is truncated".to_owned();
     let (&format, rest) = bytes.split_first().ok_or_else(cut)?;
     if format != FORMAT {
-        return Err(format!("it has format {format}"));
+        return Err(format!("unknown format {format}"));
     }
     let (length, rest) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
     let (crc, rest) = rest.split_first_chunk::<4>().ok_or_else(cut)?;
     let length = usize::try_from(u32::from_be_bytes(*length)).map_err(|_| cut())?;
     let json = rest.get(..length).ok_or_else(cut)?;
     if crc32fast::hash(json) != u32::from_be_bytes(*crc) {
-        return Err("its checksum does not fit its content".to_owned());
+        return Err("checksum mismatch".to_owned());
     }
     serde_json::from_slice(json).map_err(|error| error.to_string())
 }
 
-/// Reads any bytes as such a file, and as the JSON in one. Gives what was read.
+/// Decodes arbitrary bytes both as a file and as its JSON payload, and returns what decoded.
 pub(crate) fn fuzz(bytes: &[u8]) -> Vec<Decisions> {
     let mut sealed = vec![FORMAT];
     sealed.extend(u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes());

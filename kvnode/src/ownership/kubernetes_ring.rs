@@ -1,12 +1,12 @@
-//! Shell. The ring document in the status of the KvCluster, read from the API server.
+//! Shell. Reads the ring document from the status of the KvCluster.
 
 use crd::api::{ClusterName, LazyClient, Request, api_resource, committed_ring, explain};
 use kube::Api;
 use kube::core::DynamicObject;
 use ring::RingDocument;
 
-/// A live GET of the KvCluster. The client is made at the first read, so that a node starts and
-/// recovers while the API server is away.
+/// Fetches the KvCluster, bypassing any cache. The client is created on first use, so that a shard
+/// can start and recover while the API server is unreachable.
 pub(super) async fn read(
     cluster: &ClusterName,
     client: &LazyClient,

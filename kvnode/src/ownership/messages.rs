@@ -1,4 +1,4 @@
-//! Pure. What the ownership actor is asked and told.
+//! Pure. The messages, replies and errors of the ownership actor.
 
 use handoff::{
     HandoffId, Refusal, SourceEffect, SourceEvent, SourceFacts, SourceState, TargetEffect,
@@ -9,26 +9,26 @@ use shard_api::{NodeState, Request};
 use store::BatchNo;
 use tokio::sync::oneshot;
 
-/// Why a request was not done.
+/// The reason that a request failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ChangeError {
-    /// The rules forbid it; nothing was changed.
+    /// The ownership rules forbid the request. Nothing was changed.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// It could not be done.
+    /// The request could not be completed.
     #[error("{0}")]
     Failed(String),
-    /// The node is stopping, or its storage failed.
-    #[error("the server is stopping; ask again when it is back")]
+    /// The shard is shutting down, or its storage failed.
+    #[error("the shard is shutting down; retry after it restarts")]
     Stopping,
 }
 
-/// What came of an event of a handoff; the state is durable and in force.
+/// The result of a handoff event. The new state is durable and in effect.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome<S, E: 'static> {
     pub(crate) state: S,
     pub(crate) effects: &'static [E],
-    /// The newest batch that may hold a write made before the state came into force.
+    /// The newest batch that may hold a write made before the state took effect.
     pub(crate) batch: BatchNo,
 }
 
@@ -40,13 +40,13 @@ pub(crate) type Reply<T> = oneshot::Sender<Result<T, ChangeError>>;
 /// A message to the actor.
 #[derive(Debug)]
 pub(crate) enum Message {
-    /// What a coordinator plans from.
+    /// Requests the state from which the coordinator plans.
     State(Reply<NodeState>),
-    /// The ring document that is recorded.
+    /// Requests the recorded ring document.
     Ring(Reply<Option<RingDocument>>),
-    /// A request of a coordinator.
+    /// A change requested by the coordinator.
     Change(Request, Reply<()>),
-    /// Ranges that are to come hold no records any more, or why they still do.
+    /// The deletion of stale records in incoming ranges has finished or failed.
     Prepared {
         ranges: RangeSet,
         emptied: Result<(), String>,
@@ -62,19 +62,19 @@ pub(crate) enum Message {
         terms: Terms,
         event: TargetEvent,
         facts: TargetFacts,
-        /// Else it is refused where a driver is to decide.
+        /// Events from anyone but the driver are rejected while the handoff is undecided.
         is_driver: bool,
         reply: Reply<TargetOutcome>,
     },
-    /// A live read of the committed ring document.
+    /// The result of reading the committed ring document.
     RingRead(Result<RingDocument, String>),
     CaptureClosed(HandoffId),
-    /// A deletion has ended: all of it is done in these ranges, or it is to be tried again.
+    /// A trim job has ended. `done` holds the trimmed ranges, or `None` if it must be retried.
     Trimmed {
         id: HandoffId,
         kind: TrimKind,
         done: Option<RangeSet>,
     },
-    /// The end of the actor. Everything that was asked before is done.
+    /// Stops the actor after all earlier messages have been handled.
     Stop(Reply<()>),
 }

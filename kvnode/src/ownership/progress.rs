@@ -1,30 +1,30 @@
-//! Shell. How far a handoff is, for those who look: shared by its driver and the status.
+//! Shell. Tracks a handoff's progress and rate-limits the logging of its errors.
 
 use std::time::Duration;
 
 use handoff::Moved;
 use tokio::time::Instant;
 
-/// The same trouble is logged again after so long.
+/// Minimum interval before the same error is logged again.
 const LOG_AGAIN_AFTER: Duration = Duration::from_secs(60);
-/// How many kinds of trouble are logged in this time.
+/// Maximum number of distinct errors logged per interval.
 const MAX_LOGGED: usize = 8;
 
-/// See the module.
+/// The progress of one handoff, updated by its driver and reported in the shard's state.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
     pub(crate) moved: Moved,
-    /// An estimate of what is to move.
+    /// Estimated total to move.
     pub(crate) total: Moved,
-    /// The trouble that it has now.
+    /// The current error, if any.
     pub(crate) error: Option<String>,
-    /// What was logged lately, and when.
+    /// Recently logged errors and their times.
     logged: Vec<(String, Instant)>,
 }
 
 impl Progress {
-    /// Notes trouble. Whether that is to be logged: a handoff may fail, go on and fail again many
-    /// times a second.
+    /// Records an error and returns whether to log it. A handoff may fail and resume many times per
+    /// second.
     pub(crate) fn fail(&mut self, error: String, now: Instant) -> bool {
         self.error = Some(error.clone());
         self.logged.retain(|(_, since)| now.duration_since(*since) < LOG_AGAIN_AFTER);
@@ -42,13 +42,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_trouble_is_logged_once_a_minute() {
+    fn repeated_error_is_logged_once_a_minute() {
         let (mut progress, now) = (Progress::default(), Instant::now());
         let mut logs = |why: &str, now| progress.fail(why.to_owned(), now);
         assert!(logs("no space", now));
         assert!(!logs("no space", now));
         assert!(logs("no connection", now));
-        assert!(!logs("no space", now), "in turns with another");
+        assert!(!logs("no space", now), "alternating errors are suppressed too");
         let later = now + LOG_AGAIN_AFTER;
         assert!(!logs("no connection", later - Duration::from_secs(1)));
         assert!(logs("no connection", later));
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn so_many_kinds_of_trouble_are_logged_a_minute() {
+    fn distinct_errors_per_minute_are_limited() {
         let (mut progress, now) = (Progress::default(), Instant::now());
         let mut logs = |n: usize, now| progress.fail(n.to_string(), now);
         assert!((0..MAX_LOGGED).all(|n| logs(n, now)));

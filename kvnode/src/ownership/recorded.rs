@@ -1,5 +1,5 @@
-//! Shell. Where a node's decisions are kept: as JSON in the log of its store, so that they are
-//! never on disk without the records that they rely on.
+//! Shell. Persists a shard's decisions as JSON in the store's WAL, so that they never reach the
+//! disk before the records they depend on.
 
 use std::path::Path;
 
@@ -10,11 +10,11 @@ use store::{Fact, Store, StoreError};
 use super::former_files;
 use super::volume::VolumeError;
 
-/// The decisions of this directory and its store; for one that was never used, those of a new
-/// incarnation. The directory is locked by the caller.
+/// Loads the decisions, or creates a new incarnation if the directory is unused. The caller must
+/// hold the directory's lock.
 ///
 /// # Errors
-/// The directory belongs to somebody else or is damaged, or its store has lost data.
+/// Fails if the directory belongs to another shard or cluster, is damaged or has lost data.
 pub(crate) fn open(
     dir: &Path,
     cluster: ClusterId,
@@ -44,14 +44,14 @@ pub(crate) fn open(
     Ok(decisions)
 }
 
-/// What was decided last; `None` before the first decision of all.
+/// Returns the latest decisions, or `None` if none have been written.
 pub(crate) fn read(store: &Store) -> Result<Option<Decisions>, StoreError> {
     let Some(json) = store.fact(Fact::Decisions)? else { return Ok(None) };
     let decisions = serde_json::from_slice(&json);
     decisions.map(Some).map_err(|error| StoreError::Corrupt(format!("the decisions: {error}")))
 }
 
-/// Makes the decisions durable, and everything that the store has committed before. Blocks.
+/// Persists the decisions and everything the store committed before them. Blocks.
 pub(crate) fn write(store: &Store, decisions: &Decisions) -> Result<(), StoreError> {
     let json = serde_json::to_vec(decisions).map_err(std::io::Error::from)?;
     store.record(Fact::Decisions, json.into())

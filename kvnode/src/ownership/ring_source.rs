@@ -1,4 +1,4 @@
-//! Shell. Where a node reads the committed ring document by itself.
+//! Shell. Reads the committed ring document from the coordinator or the Kubernetes API.
 
 use std::time::Duration;
 
@@ -8,10 +8,10 @@ use shard_api::{NodeClient, Secret};
 #[cfg(feature = "kubernetes")]
 use super::kubernetes_ring;
 
-/// How long the coordinator may take to answer.
+/// Timeout of a request to the coordinator.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Where a node reads the committed ring document.
+/// The source from which a shard reads the committed ring document.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RingSource {
     /// The coordinator, as `http://host:port`.
@@ -28,7 +28,7 @@ impl From<crd::api::ClusterName> for RingSource {
     }
 }
 
-/// Reads from one source, again and again.
+/// A reusable client for a [`RingSource`].
 pub(crate) struct RingReader {
     source: RingSource,
     coordinator: NodeClient,
@@ -46,7 +46,7 @@ impl RingReader {
         }
     }
 
-    /// The document, or why it could not be read.
+    /// Fetches the document, or returns an error message.
     pub(crate) async fn read(&self) -> Result<RingDocument, String> {
         match &self.source {
             RingSource::Coordinator(url) => read_coordinator(&self.coordinator, url).await,

@@ -1,4 +1,4 @@
-//! Decisions in the store, and those that earlier releases left in files.
+//! Tests of loading decisions from the store and from the legacy files.
 
 use std::fs;
 
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use super::volume::VolumeError;
 use super::{open_decisions, recorded};
 
-/// Two decisions as releases up to store format 5 wrote them, the newer one of number 9.
+/// A decisions file of store format 5 or earlier, with stamp 9.
 const FORMER: &[u8] = include_bytes!("fixtures/decisions-v1.bin");
 const FORMER_HEAD_BYTES: usize = 9;
 const FORMER_STAMP: u64 = 9;
@@ -18,7 +18,6 @@ const FILES: [&str; 2] = ["decisions.a", "decisions.b"];
 
 const CLUSTER: ClusterId = ClusterId(0xc1);
 
-/// A data directory.
 struct Volume {
     store: Store,
     dir: TempDir,
@@ -32,7 +31,7 @@ impl Volume {
         Self { store, dir }
     }
 
-    /// With these files, and a store that knows decisions up to this one.
+    /// Creates a volume with these legacy files, whose store has the stamp `known`.
     fn former(known: u64, files: [&[u8]; 2]) -> Self {
         let volume = Self::new();
         volume.store.record(Fact::Stamp, known.to_be_bytes().to_vec().into()).unwrap();
@@ -53,12 +52,12 @@ impl Volume {
     fn check_refused(&self, says: &[&str]) {
         let error = self.open().unwrap_err().to_string();
         for part in says {
-            assert!(error.contains(part), "{error:?} does not say {part:?}");
+            assert!(error.contains(part), "{error:?} does not contain {part:?}");
         }
     }
 }
 
-/// The file of a decision with this number and term.
+/// Encodes a legacy file with this stamp and term.
 fn file(stamp: u64, term: u64, together: bool) -> Vec<u8> {
     let mut written = former_json();
     written["stamp"] = stamp.into();
@@ -78,7 +77,7 @@ fn former_json() -> serde_json::Value {
 }
 
 #[test]
-fn an_incarnation_is_drawn_once_and_decisions_are_found_again() {
+fn incarnation_and_decisions_survive_reopening() {
     let volume = Volume::new();
     let mut decisions = volume.open().unwrap();
     let incarnation = decisions.server().incarnation;
@@ -90,27 +89,27 @@ fn an_incarnation_is_drawn_once_and_decisions_are_found_again() {
 }
 
 #[test]
-fn another_cluster_or_server_is_refused() {
+fn another_cluster_or_shard_is_refused() {
     for volume in [Volume::new(), Volume::former(FORMER_STAMP, [FORMER; 2])] {
         let name = volume.open().unwrap().server().name.clone();
         let error = volume.open_as(ClusterId(2), &name).unwrap_err();
         assert!(matches!(error, VolumeError::OtherCluster { .. }), "{error}");
         let error = volume.open_as(CLUSTER, "kv-1").unwrap_err();
-        assert!(error.to_string().contains("the server kv-0, not to kv-1"), "{error}");
+        assert!(error.to_string().contains("shard kv-0, not to kv-1"), "{error}");
     }
 }
 
 #[test]
-fn decisions_that_cannot_be_read_are_refused() {
+fn unreadable_decisions_are_refused() {
     let volume = Volume::new();
     volume.store.record(Fact::Decisions, "{}".into()).unwrap();
     volume.check_refused(&["is damaged", "the decisions", "restore"]);
 }
 
 #[test]
-fn the_files_of_earlier_releases_are_taken_over_whole() {
+fn legacy_files_are_migrated_completely() {
     let mut expected = former_json()["decisions"].take();
-    // Not read any more.
+    // This field is obsolete and is ignored on load.
     expected["expiry_floor_ms"] = 0.into();
     for files in [[FORMER, FORMER], [FORMER, b""], [&FORMER[..30], FORMER]] {
         let volume = Volume::former(FORMER_STAMP, files);
@@ -122,16 +121,16 @@ fn the_files_of_earlier_releases_are_taken_over_whole() {
 }
 
 #[test]
-fn of_two_files_the_newest_decision_that_was_made_counts() {
+fn newest_committed_legacy_file_wins() {
     let (before, after) = (file(4, 40, false), file(5, 50, false));
     let beside = file(5, 50, true);
     for (known, files, term) in [
         (5, [&before, &after], 50),
         (5, [&after, &before], 50),
-        // The store did not hear of a decision that went to disk beside it.
+        // A concurrently written decision counts only if its stamp reached the store.
         (4, [&beside, &before], 40),
         (5, [&beside, &before], 50),
-        // The process ended before the next one was written.
+        // The process crashed before it wrote the next file.
         (6, [&before, &after], 50),
     ] {
         let volume = Volume::former(known, files.map(|bytes| &bytes[..]));
@@ -140,7 +139,7 @@ fn of_two_files_the_newest_decision_that_was_made_counts() {
 }
 
 #[test]
-fn files_that_do_not_fit_the_store_are_refused() {
+fn legacy_files_inconsistent_with_the_store_are_refused() {
     let (before, after) = (file(4, 40, false), file(5, 50, false));
     let beside = file(5, 50, true);
     let newer = [&[2][..], &after[1..]].concat();
@@ -148,8 +147,8 @@ fn files_that_do_not_fit_the_store_are_refused() {
         (3, [&before, &after], ["has lost data", "up to 3", "5 were made"]),
         (3, [&before, &beside], ["has lost data", "up to 3", "5 were made"]),
         (4, [&beside, &after], ["has lost data", "up to 4", "5 were made"]),
-        (7, [&before, &after], ["is damaged", "7 decisions is gone", "restore"]),
-        (7, [&vec![], &vec![]], ["is damaged", "no whole copy", "restore"]),
+        (7, [&before, &after], ["is damaged", "7 decisions is missing", "restore"]),
+        (7, [&vec![], &vec![]], ["is damaged", "no intact file", "restore"]),
         (5, [&newer, &before], ["has format 2", "start the version", ""]),
     ] {
         Volume::former(known, files.map(|bytes| &bytes[..])).check_refused(&says);
@@ -157,7 +156,7 @@ fn files_that_do_not_fit_the_store_are_refused() {
 }
 
 #[test]
-fn a_first_start_of_an_earlier_release_may_have_been_interrupted() {
+fn torn_first_legacy_write_counts_as_a_new_volume() {
     let volume = Volume::former(1, [&[1, 0], b""]);
     assert_eq!(volume.open().unwrap(), volume.open().unwrap());
 }

@@ -1,4 +1,4 @@
-//! Pure. What follows from a node's decisions for the data thread and for the coordinator.
+//! Pure. Derives the data thread's and the coordinator's views from a shard's decisions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use shard_api::{Claim, NodeState, Peers};
 use super::Progress;
 use crate::executor::{Admission, Segments};
 
-/// What commands may run on.
+/// Builds the range table against which the data thread checks commands.
 pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> Segments {
     let frozen = decisions.frozen();
     let mut claims = Vec::new();
@@ -29,7 +29,7 @@ pub(crate) fn segments(decisions: &Decisions, admission: &Admission) -> Segments
     }
 }
 
-/// What the coordinator is told, but for the state of the disk.
+/// Builds the state reported to the coordinator, except for the disk fields.
 pub(crate) fn state(
     decisions: &Decisions,
     admission: &Admission,
@@ -44,7 +44,7 @@ pub(crate) fn state(
         let Some(progress) = progress.get(&status.id).map(|progress| progress.lock()) else {
             continue;
         };
-        // What is moved is final once it is on record.
+        // Recorded counts are final, so live progress is used only until they exist.
         if status.keys_moved == 0 && status.bytes_moved == 0 {
             (status.keys_moved, status.bytes_moved) = (progress.moved.keys, progress.moved.bytes);
         }

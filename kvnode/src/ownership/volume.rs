@@ -1,4 +1,4 @@
-//! Shell. The lock on a data directory: one process at a time.
+//! Shell. The exclusive lock on a data directory, and the errors of opening one.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
@@ -7,15 +7,15 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 const LOCK_FILE: &str = "LOCK";
-/// A process that was told to stop may still be finishing.
+/// How long to wait for the lock, since the previous process may still be shutting down.
 const LOCK_WAIT: Duration = Duration::from_secs(5);
 const LOCK_RETRY: Duration = Duration::from_millis(20);
 
-/// Why a data directory cannot be used. Each text names the remedy.
+/// The reason that a data directory cannot be used. Each message names the remedy.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum VolumeError {
     #[error(
-        "{} is in use by another process; stop that one first, or choose another directory",
+        "{} is in use by another process; stop that process, or choose another directory",
         .dir.display()
     )]
     Locked { dir: PathBuf },
@@ -31,26 +31,26 @@ pub(crate) enum VolumeError {
     )]
     OtherCluster { path: PathBuf, found: String, asked: String },
     #[error(
-        "{} belongs to the server {found}, not to {asked}; choose the right directory, or an \
+        "{} belongs to shard {found}, not to {asked}; choose the right directory, or an \
          empty one",
         .path.display()
     )]
     OtherServer { path: PathBuf, found: String, asked: String },
     #[error(
-        "{} is damaged: {detail}; restore the whole data directory from a copy, or declare this \
-         server's data lost and start it with an empty directory",
+        "{} is damaged: {detail}; restore the whole data directory from a backup, or declare this \
+         shard's data lost and start it with an empty directory",
         .path.display()
     )]
     Damaged { path: PathBuf, detail: String },
     #[error(
-        "{} has format {found}, this program reads {supported}; start the version of ringkv that \
-         wrote it",
+        "{} has format {found}, but this binary reads {supported}; start the version of ringkv \
+         that wrote it",
         .path.display()
     )]
     Format { path: PathBuf, found: u8, supported: u8 },
     #[error(
-        "the store in {} has lost data: it knows decisions up to {store}, and {decided} were \
-         made; restore the whole data directory from a copy, or declare this server's data lost \
+        "the store in {} has lost data: it has decisions up to {store}, but {decided} were \
+         made; restore the whole data directory from a backup, or declare this shard's data lost \
          and start it with an empty directory",
         .dir.display()
     )]
@@ -65,13 +65,13 @@ pub(crate) struct VolumeLock {
 }
 
 impl VolumeLock {
-    /// Takes the lock, making the directory where there is none. Blocks for a few seconds while
+    /// Acquires the lock, creating the directory if needed. Blocks for up to [`LOCK_WAIT`] while
     /// another process holds it.
     pub(crate) fn take(dir: &Path) -> Result<Self, VolumeError> {
         Self::take_within(dir, LOCK_WAIT)
     }
 
-    /// For a directory in which nothing is left to guard. Where that fails an empty file stays.
+    /// Removes the lock file of an emptied directory. A failure only leaves an empty file behind.
     pub(crate) fn remove_file(&self) {
         let _ = fs::remove_file(&self.path);
     }
@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_process_at_a_time() {
+    fn lock_is_exclusive() {
         let dir = tempfile::TempDir::new().unwrap();
         let lock = VolumeLock::take(dir.path()).unwrap();
         let error = VolumeLock::take_within(dir.path(), Duration::from_millis(1)).unwrap_err();

@@ -1,4 +1,4 @@
-//! A client without a router: it asks the nodes one after the other.
+//! A test client that needs no router.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read as _, Write as _};
@@ -12,11 +12,11 @@ use resp::{Command, Limits, ReplyDecoder, Value};
 
 use super::cluster::PATIENCE;
 
-/// Asks one node after the other until one answers for the key.
+/// Tries each shard in turn until one accepts the command.
 pub(crate) struct Client {
-    /// Where the nodes are at present, by name.
+    /// The current address of each shard, by name.
     nodes: Arc<Mutex<BTreeMap<String, String>>>,
-    /// By address.
+    /// Open connections, by address.
     connections: BTreeMap<String, (TcpStream, BytesMut)>,
 }
 
@@ -44,10 +44,11 @@ impl Client {
                 return reply;
             }
         }
-        panic!("nobody answers {words:?}")
+        panic!("no shard accepted {words:?}")
     }
 
-    /// Asks each node once. `None` where no one took the command; an error where one may have.
+    /// Tries each shard once. Returns `None` if none accepted the command, and an error if the
+    /// outcome is unknown.
     pub(crate) fn try_ask(&mut self, words: &[&str]) -> io::Result<Option<Value>> {
         let names: Vec<String> = self.nodes.lock().keys().cloned().collect();
         for name in names {
@@ -65,7 +66,7 @@ impl Client {
         Ok(None)
     }
 
-    /// What this node answers; `None` where it is not there.
+    /// Sends the command to one shard. Returns `None` if the connection cannot be opened.
     pub(crate) fn ask_node(&mut self, name: &str, words: &[&str]) -> io::Result<Option<Value>> {
         let address = self.nodes.lock()[name].clone();
         let (mut stream, mut buffer) = match self.connections.remove(&address) {

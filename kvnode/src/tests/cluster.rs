@@ -1,4 +1,4 @@
-//! Nodes, a coordinator of few lines, and a client that follows MOVED.
+//! An in-process test cluster with a minimal coordinator.
 
 use std::collections::BTreeMap;
 use std::io::{Read as _, Write as _};
@@ -31,10 +31,10 @@ use crate::unreplicated;
 pub(crate) const CLUSTER: ClusterId = ClusterId(0xc1);
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One node. Dropped, it dies without an orderly end.
+/// A running shard. Dropping it simulates a crash.
 pub(crate) struct TestNode {
     pub(crate) addresses: ServerAddresses,
-    /// Sent to, it ends in order; dropped, it ends where it is.
+    /// Sending triggers a graceful shutdown, and dropping triggers a crash.
     end: Option<oneshot::Sender<()>>,
     thread: Option<JoinHandle<Result<(), RunError>>>,
 }
@@ -48,7 +48,7 @@ impl TestNode {
         Self { addresses, end: Some(end), thread: Some(thread) }
     }
 
-    /// As on SIGTERM.
+    /// Shuts down gracefully, as on SIGTERM.
     pub(crate) fn stop(mut self) {
         self.end.take().unwrap().send(()).unwrap();
         self.thread.take().unwrap().join().unwrap().unwrap();
@@ -64,7 +64,7 @@ impl Drop for TestNode {
     }
 }
 
-/// As [`crate::run`], but it may also end where it is.
+/// Like [`crate::run`], but can also simulate a crash.
 fn run(
     config: &Config,
     listeners: Listeners,
@@ -94,12 +94,11 @@ fn run(
     outcome
 }
 
-/// What both sides of a handoff are told.
 pub(crate) fn terms(peer: Server, ranges: &RangeSet, epoch: u64) -> Terms {
     Terms { peer, ranges: ranges.clone(), epoch }
 }
 
-/// Answers every request with this ring document. Where that is, as nodes are told.
+/// Serves the committed ring document over HTTP and returns the URL.
 fn serve_ring(committed: Arc<Mutex<Option<RingDocument>>>) -> String {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -121,22 +120,22 @@ fn serve_ring(committed: Arc<Mutex<Option<RingDocument>>>) -> String {
     url
 }
 
-/// A cluster and what coordinates it.
+/// A set of shards, with the test acting as their coordinator.
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<String, TestNode>,
-    /// Where clients find the nodes.
+    /// The RESP address of each shard, shared with clients.
     resp: Arc<Mutex<BTreeMap<String, String>>>,
     runtime: Runtime,
     client: NodeClient,
-    /// The ring document that nodes read, and where.
+    /// The ring document served at the `coordinator` URL.
     committed: Arc<Mutex<Option<RingDocument>>>,
     coordinator: String,
     durability: Durability,
     token: Option<Secret>,
     pub(crate) max_bytes_per_second: Option<u64>,
-    /// Of nodes that are started from now on.
+    /// Applies to shards that are started later.
     pub(crate) trim_delay: Duration,
-    /// Last, as it goes when the nodes have gone.
+    /// Declared last, so that it is dropped after the shards.
     dir: TempDir,
 }
 
@@ -159,12 +158,12 @@ impl Cluster {
         }
     }
 
-    /// A cluster of these servers that serves.
+    /// Starts and bootstraps a cluster of the named shards.
     pub(crate) fn of(names: &[&str], durability: Durability) -> Self {
         Self::guarded(names, durability, None)
     }
 
-    /// The same, with a token that everybody has to show.
+    /// Like [`Self::of`], but the shards require `token`.
     pub(crate) fn guarded(names: &[&str], durability: Durability, token: Option<Secret>) -> Self {
         let mut cluster = Self::new(durability);
         cluster.client = cluster.client.with_token(token.as_ref());
@@ -212,12 +211,12 @@ impl Cluster {
         config
     }
 
-    /// Where a node keeps everything.
+    /// Returns a shard's data directory.
     pub(crate) fn dir(&self, name: &str) -> PathBuf {
         self.dir.path().join(name)
     }
 
-    /// Ends a node where it is, and starts it again.
+    /// Crashes a shard and starts it again.
     pub(crate) fn restart(&mut self, name: &str) {
         self.nodes.remove(name);
         self.start(name);
@@ -236,7 +235,7 @@ impl Cluster {
         self.runtime.block_on(request(&self.client, &self.nodes[name].addresses.http))
     }
 
-    /// Asks whatever volume is there for a change.
+    /// Sends a change to the shard's current incarnation.
     pub(crate) fn change(&self, name: &str, change: Change) -> Result<(), ClientError> {
         self.ask(name, async |client, at| {
             let incarnation = client.state(at).await?.server.incarnation;
@@ -270,7 +269,7 @@ impl Cluster {
         }
     }
 
-    /// Every node has recorded the document, then it counts.
+    /// Records the document on every shard, then commits it.
     pub(crate) fn commit(&self, document: &RingDocument) {
         self.record(document);
         *self.committed.lock() = Some(document.clone());
@@ -284,7 +283,7 @@ impl Cluster {
         self.tell_peers_but(|_| {});
     }
 
-    /// Tells the nodes where all are, but for what is changed.
+    /// Sends the peer addresses to every shard, after `change` has edited them.
     pub(crate) fn tell_peers_but(&self, change: impl FnOnce(&mut BTreeMap<String, String>)) {
         let nodes = self.nodes.iter();
         let mut addresses =
@@ -296,7 +295,7 @@ impl Cluster {
         }
     }
 
-    /// Who owns what, by what the nodes say.
+    /// Returns the owner of each range, as reported by the shards.
     fn owners(&self) -> RangeMap<String> {
         let mut owners = RangeMap::default();
         for name in self.nodes.keys() {
@@ -307,13 +306,12 @@ impl Cluster {
         owners
     }
 
-    /// What has to move, by the committed document.
+    /// Returns the moves that the committed document requires.
     fn moves(&self) -> Vec<Move> {
         let ring = Ring::from_document(&self.document()).unwrap();
         ring::diff(&self.owners(), &ring.assignment())
     }
 
-    /// Starts one handoff.
     pub(crate) fn hand_over(&self, source: &str, target: &str, ranges: &RangeSet) -> HandoffId {
         let highest = self.nodes.keys().map(|name| self.state(name).highest_epoch).max();
         let (id, epoch) = (HandoffId(OsRng.next_u128()), highest.unwrap() + 1);
@@ -345,7 +343,7 @@ impl Cluster {
         self.change(name, Change::Cancel { id })
     }
 
-    /// Starts every handoff that is due, and waits until all are finished.
+    /// Starts all required handoffs and waits for them to finish.
     pub(crate) fn converge(&self) {
         for due in self.moves() {
             self.hand_over(&due.source, &due.target, &due.ranges);
@@ -365,12 +363,12 @@ impl Cluster {
         state.handoffs.into_iter().find(|handoff| handoff.id == id)
     }
 
-    /// Live keys and records of a node in these ranges.
+    /// Counts a shard's live keys and records in `ranges`.
     pub(crate) fn count(&self, name: &str, ranges: &RangeSet) -> shard_api::Count {
         self.ask(name, async |client, at| client.count(at, ranges.clone()).await).unwrap()
     }
 
-    /// Every node holds records of what it owns, once each, and of nothing else.
+    /// Waits until the shards store one record per live key they own, and nothing else.
     pub(crate) fn wait_until_clean(&self, n_keys: u64) {
         let deadline = std::time::Instant::now() + PATIENCE;
         loop {
@@ -389,13 +387,13 @@ impl Cluster {
         }
     }
 
-    /// Status line and headers, and body, of the answer to an HTTP request of these lines.
+    /// Sends a raw HTTP request and returns the response's head and body.
     pub(crate) fn http(&self, name: &str, head: &str, body: &[u8]) -> (String, String) {
         let mut stream = TcpStream::connect(&self.nodes[name].addresses.http).unwrap();
         let length = body.len();
         let rest = format!("host: n\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n");
         stream.write_all(format!("{head}\r\n{rest}").as_bytes()).unwrap();
-        // A server that refuses a long body need not read all of it.
+        // The server may reject a long body without reading all of it.
         let _ = stream.write_all(body);
         let mut answer = Vec::new();
         let _ = stream.read_to_end(&mut answer);
@@ -404,7 +402,7 @@ impl Cluster {
         (head.to_owned(), body.to_owned())
     }
 
-    /// A client that knows one node only.
+    /// Returns a client that talks to only one shard.
     pub(crate) fn client_of(&self, name: &str) -> Client {
         let node = [(name.to_owned(), self.nodes[name].addresses.resp.clone())];
         Client::new(Arc::new(Mutex::new(node.into())))

@@ -1,5 +1,5 @@
-//! A whole data directory as commit 8e5b911 left it, with store format 5: decisions and the limit
-//! of versions in files beside the store, and a journal of format 1. It holds keys 0 to 29.
+//! Opens a data directory of store format 5, which has the decisions and the version limit in
+//! separate files and a WAL of format 1. The fixture holds keys 0 to 29.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -15,14 +15,14 @@ use crate::unreplicated;
 
 const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures/server_of_format_5");
 const INCARNATION: u128 = 0x407b_7a32_22d6_73a6_21a8_2db2_2f49_8747;
-/// The highest version that it may have given.
+/// The highest version that the fixture's shard may have issued.
 const LAST_VERSION: u64 = 117_836_802_449_473_556;
 
 #[test]
-fn it_opens_whole_and_its_files_become_part_of_the_store() {
+fn format_5_directory_is_migrated_without_loss() {
     let dir = tempfile::tempdir().unwrap();
     copy_directory(Path::new(FIXTURE), dir.path());
-    // Git keeps no empty directory.
+    // Git does not track empty directories.
     fs::create_dir_all(dir.path().join("store/engine/4/tables")).unwrap();
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let ring_source = RingSource::Coordinator(String::new());
@@ -47,7 +47,7 @@ fn it_opens_whole_and_its_files_become_part_of_the_store() {
     }
 }
 
-/// Copies a directory with all that is in it.
+/// Copies a directory recursively.
 pub(crate) fn copy_directory(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

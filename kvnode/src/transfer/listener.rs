@@ -1,5 +1,5 @@
-//! Shell. Takes the connections of sources: reads the greeting, and hands the connection to the
-//! driver of its handoff, or answers from the record.
+//! Shell. Accepts connections from sources. After the handshake, a connection goes to its handoff's
+//! driver; if there is none, the listener replies from the recorded decisions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,12 +14,12 @@ use super::{Context, DriverLinks};
 use crate::executor::Identity;
 use crate::ownership::{Message, TargetOutcome};
 
-/// Connections of sources at a time.
+/// Maximum number of concurrent connections from sources.
 const MAX_CONNECTIONS: usize = 1_024;
-/// How long a source may take to greet.
+/// Time limit for the handshake.
 const GREETING: Duration = Duration::from_secs(5);
 
-/// Accepts until the node stops.
+/// Accepts connections until shutdown.
 pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
     let max_connections = open_files::at_most(MAX_CONNECTIONS, Purpose::Handoffs);
     let mut listener = BoundedListener::new(listener, "peer", max_connections);
@@ -32,7 +32,7 @@ pub(crate) async fn listen(context: Arc<Context>, listener: TcpListener) {
         let context = Arc::clone(&context);
         tokio::spawn(async move {
             if let Err(error) = greet(&context, stream).await {
-                tracing::debug!(%error, "a peer connection ended");
+                tracing::debug!(%error, "peer connection closed");
             }
             drop(slot);
         });
@@ -66,7 +66,7 @@ async fn greet(context: &Context, stream: TcpStream) -> Result<(), LinkError> {
     Ok(())
 }
 
-/// Says to the source what was decided.
+/// Sends the replies that the outcome's effects call for.
 pub(super) fn answer(link: &Link, outcome: &TargetOutcome, received: Received) {
     for effect in outcome.effects {
         let answer = match effect {
@@ -79,7 +79,7 @@ pub(super) fn answer(link: &Link, outcome: &TargetOutcome, received: Received) {
     }
 }
 
-/// The greeting, after the token if one is asked for; or why it is not taken.
+/// Reads and validates the token and hello frames. The inner error is the reason for rejection.
 async fn greeting(
     context: &Context,
     link: &mut Link,
@@ -91,15 +91,15 @@ async fn greeting(
         message = ToTarget::decode(link.next().await?)?;
     }
     if context.token.is_some() && context.token != given {
-        let text = "this server asks others for another token; give all the same --token-file";
+        let text = "missing or wrong token; give every shard the same --token-file";
         return Ok(Err(text.to_owned()));
     }
     let ToTarget::Hello(hello) = message else {
-        return Ok(Err("a greeting comes first".to_owned()));
+        return Ok(Err("expected a hello frame".to_owned()));
     };
     let Identity { cluster, server } = &context.identity;
     if hello.cluster != *cluster {
-        return Ok(Err(format!("this is a server of cluster {cluster}")));
+        return Ok(Err(format!("this shard belongs to cluster {cluster}")));
     }
     if hello.target != *server {
         return Ok(Err(format!("this is {}, incarnation {}", server.name, server.incarnation)));
@@ -107,7 +107,7 @@ async fn greeting(
     Ok(Ok(hello))
 }
 
-/// The event that a greeting is.
+/// Maps the source's state in a hello frame to an event of the target's state machine.
 pub(super) const fn event_of(standing: Standing) -> TargetEvent {
     match standing {
         Standing::Copying => TargetEvent::Hello,
@@ -117,7 +117,7 @@ pub(super) const fn event_of(standing: Standing) -> TargetEvent {
     }
 }
 
-/// The terms as the target records them.
+/// Returns the handoff's terms from the target's point of view.
 pub(super) fn terms_of(hello: &Hello) -> Terms {
     Terms { peer: hello.source.clone(), ranges: hello.ranges.clone(), epoch: hello.epoch }
 }

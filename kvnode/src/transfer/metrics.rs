@@ -1,4 +1,4 @@
-//! Shell. How long writers had to wait for handoffs, and how many handoffs there were.
+//! Shell. Prometheus metrics for handoffs.
 
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use prometheus_client::registry::{Registry, Unit};
 
 use crate::metrics::{Labelled, register, register_with_unit};
 
-/// The longest pause that is told from longer ones: an hour.
+/// Upper limit of the pause histogram: one hour.
 const MAX_PAUSE_US: u64 = 3_600_000_000;
 
-/// See the module.
+/// Counts handoffs and their bytes, and measures how long they pause writes.
 #[derive(Debug)]
 pub(crate) struct HandoffMetrics {
     exact: Mutex<Option<Exact<u64>>>,
     pause_seconds: Histogram,
-    /// By quantile: the median, the 99th percentile and the longest.
+    /// Gauges for the median, 99th percentile and maximum pause.
     quantiles: [(f64, Gauge<f64, AtomicU64>); 3],
     pub(super) keys_received: Counter,
     pub(super) bytes_received: Counter,
@@ -30,20 +30,19 @@ pub(crate) struct HandoffMetrics {
 }
 
 impl HandoffMetrics {
-    /// Registers everything that is counted here.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let registry = registry.sub_registry_with_prefix("ringkv_handoff");
         let pause_seconds = register_with_unit(
             registry,
             "pause",
-            "From the freezing of ranges at their source until the target's decision was known",
+            "Time from freezing ranges at the source until the target's decision arrived",
             Unit::Seconds,
             Histogram::new(exponential_buckets(0.000_5, 1.5, 24)),
         );
         let quantiles = register_with_unit(
             registry,
             "pause_quantile",
-            "The pauses so far: their median, 99th percentile and maximum",
+            "Median, 99th percentile and maximum of handoff pauses since startup",
             Unit::Seconds,
             Labelled::<Gauge<f64, AtomicU64>>::default(),
         );
@@ -59,8 +58,8 @@ impl HandoffMetrics {
                 "Bytes of keys and values received",
             ),
             bytes_streamed: register(registry, "bytes_streamed", "Bytes streamed"),
-            given: register(registry, "given", "Handoffs given to their target"),
-            dropped: register(registry, "dropped", "Handoffs given up"),
+            given: register(registry, "given", "Handoffs completed as the source"),
+            dropped: register(registry, "dropped", "Handoffs aborted as the source"),
         }
     }
 

@@ -1,4 +1,4 @@
-//! Shell. The limit on the bytes per second that a server sends, over all handoffs and snapshots.
+//! Shell. Limits the bytes per second that a shard sends across all handoffs and snapshots.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,17 +6,17 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The time's worth of bytes that may go out at once after a pause.
+/// Burst size after an idle period, expressed as time at the current rate.
 const BURST: Duration = Duration::from_millis(50);
 
-/// A token bucket that clones share. A sender charges what it sends, and sends it once earlier
-/// charges are paid. Each call takes the current rate in bytes per second.
+/// A token bucket shared by its clones. A sender waits until earlier charges are paid off, then
+/// charges what it sends. Each call takes the current rate in bytes per second.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RateLimit(Arc<Mutex<Debt>>);
 
 #[derive(Debug, Default)]
 struct Debt {
-    /// Negative after a pause.
+    /// Negative after an idle period.
     bytes: f64,
     updated: Option<Instant>,
 }
@@ -31,14 +31,14 @@ impl Debt {
 }
 
 impl RateLimit {
-    /// Counts bytes that are sent now.
+    /// Charges bytes that are being sent.
     pub(crate) fn charge(&self, n_bytes: u64, rate: u64, now: Instant) {
         let mut debt = self.0.lock();
         debt.repay(rate, now);
         debt.bytes += n_bytes as f64;
     }
 
-    /// The time until more may be sent.
+    /// Returns the time until more may be sent.
     pub(crate) fn owed(&self, rate: u64, now: Instant) -> Duration {
         let mut debt = self.0.lock();
         debt.repay(rate, now);
@@ -63,6 +63,6 @@ mod tests {
         assert_eq!(snapshot.owed(2_000, start + second), second, "a new rate applies at once");
         let later = start + 100 * second;
         handoff.charge(1_050, 1_000, later);
-        assert_eq!(snapshot.owed(1_000, later), second, "a pause is worth one burst");
+        assert_eq!(snapshot.owed(1_000, later), second, "idle time earns at most one burst");
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. Until when scans leave the processors to clients.
+//! Shell. Pauses handoff scans to leave CPU time for clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -6,19 +6,19 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// The rests of all servers that share processors. Without a bound on bytes a second each scans
-/// only when those of all are over: many at a time take no more from their clients than one.
+/// A pause deadline shared by all shards in a process. Without a rate limit, each scan waits for
+/// the pauses of all of them, so that many concurrent scans cost clients no more than one.
 #[derive(Clone, Debug, Default)]
 pub struct Rests(Arc<Mutex<Option<Instant>>>);
 
 impl Rests {
-    /// One more, after those that are under way.
+    /// Appends a pause to those already scheduled.
     pub(super) fn add(&self, rest: Duration, now: Instant) {
         let mut until = self.0.lock();
         *until = Some(until.map_or(now, |until| until.max(now)) + rest);
     }
 
-    /// How long they still take.
+    /// Returns the time until all pauses have elapsed.
     pub(super) fn left(&self, now: Instant) -> Duration {
         self.0.lock().map_or(Duration::ZERO, |until| until.saturating_duration_since(now))
     }
@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn those_of_all_are_taken_one_after_the_other() {
+    fn pauses_of_all_shards_add_up() {
         let (rests, now, second) = (Rests::default(), Instant::now(), Duration::from_secs(1));
         let of_another_server = rests.clone();
         assert_eq!(rests.left(now), Duration::ZERO);
@@ -39,6 +39,6 @@ mod tests {
         let later = now + 3 * second;
         assert_eq!(rests.left(later), Duration::ZERO);
         rests.add(second, later);
-        assert_eq!(of_another_server.left(later), second, "not from the last rest on");
+        assert_eq!(of_another_server.left(later), second, "a new pause starts now");
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. Reads the durable records of a handoff's ranges in point order, piece by piece, on a
-//! thread for blocking work.
+//! Shell. Reads the records of a handoff's ranges on a blocking thread, in chunks and in point
+//! order.
 
 use std::time::Duration;
 
@@ -14,31 +14,31 @@ use tokio::sync::mpsc;
 use super::wire::RECORD_OVERHEAD_BYTES;
 use crate::store_work;
 
-/// Records that a piece looks at, sent or not.
+/// Maximum number of records examined per chunk, including skipped ones.
 const MAX_SEEN: usize = 8_192;
-/// Pieces that are read ahead.
+/// Number of chunks to read ahead.
 const READ_AHEAD: usize = 1;
-/// To begin in the middle of the store costs as much as reading half a piece, so one view of it
-/// serves several pieces; but it keeps old memtables and tables from going.
+/// How long a store iterator is reused. Seeking costs about half as much as reading a chunk, but an
+/// open iterator pins old memtables and tables.
 const VIEW_AGE: Duration = Duration::from_millis(100);
 
-/// A piece of a scan.
+/// One chunk of a scan.
 #[derive(Debug, Default)]
 pub(crate) struct Piece {
     pub(crate) records: Vec<(RecordKey, Bytes)>,
     pub(crate) n_bytes: usize,
-    /// The newest of them.
+    /// The highest version in `records`.
     max_version: Version,
-    /// Every record up to this point has been seen.
+    /// Every record up to this point has been examined.
     pub(crate) passed: Option<Point>,
     pub(crate) is_last: bool,
-    /// How long a processor was busy with reading it.
+    /// CPU time spent reading the chunk.
     pub(crate) reading: Duration,
 }
 
-/// Scans from a cursor; the scan ends when the receiver is dropped. Writes up to the version
-/// `durable` are on disk; a piece that has newer ones comes when these are as well, so that a
-/// target never holds a write that its source could lose.
+/// Starts a scan at `from`, which runs until it completes or the receiver is dropped. Versions up
+/// to `durable` are known to be on disk. A chunk with newer ones is synced first, so that the
+/// target never holds a write that the source could lose.
 pub(crate) fn start(
     store: Store,
     ranges: RangeSet,
@@ -83,12 +83,12 @@ struct Scan {
     chunk_bytes: usize,
     clock: SystemClock,
     after: Option<RecordKey>,
-    /// What comes next, where the last piece ended within a range.
+    /// The open iterator, if the previous chunk ended within a range.
     view: Option<View>,
 }
 
-/// The records of a range as they were at some moment. Later writes are captured, or of a version
-/// that the next stream looks for.
+/// A point-in-time iterator over a range. Later writes are either captured, or have a version that
+/// the next stream's scan picks up.
 struct View {
     range: RingRange,
     since: Duration,
@@ -136,7 +136,7 @@ impl Scan {
                     piece.records.push((key, record));
                 }
                 if let Some(last) = last {
-                    // Another key may lie on the same point.
+                    // Another key may have the same point.
                     piece.passed = last.point().previous();
                     self.after = Some(last);
                     self.view = Some(view);
@@ -150,7 +150,7 @@ impl Scan {
         Ok(piece)
     }
 
-    /// The rest of the range: that of the last piece, unless it has grown old.
+    /// Returns an iterator over the rest of the range, reusing the previous one if it is recent.
     fn view_of(&mut self, range: RingRange) -> View {
         let now = self.clock.monotonic();
         match self.view.take() {

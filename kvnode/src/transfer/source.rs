@@ -1,6 +1,6 @@
-//! Shell. The driver of one handoff at its source: connects to the target for as long as it takes,
-//! streams, freezes, and tells the outcome. What it may do next is decided by the pure machine in
-//! the node's record; this file only carries it out.
+//! Shell. Drives the source side of one handoff: connects to the target with unlimited retries,
+//! streams the records, freezes the ranges and reports the outcome. The pure state machine in the
+//! shard's decisions chooses each transition.
 
 mod capture;
 mod session;
@@ -24,10 +24,10 @@ use crate::ownership::{ChangeError, DriverCommand, Message, Progress, SourceOutc
 use crate::store_work;
 use capture::Capture;
 
-/// Waiting times between attempts to connect; they double.
+/// Initial delay between connection attempts. It doubles after each failure.
 const MIN_BACKOFF: Duration = Duration::from_millis(10);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
-/// While ranges are frozen writers wait, so attempts stay close together.
+/// Writes to frozen ranges are blocked, so retries stay frequent.
 const MAX_FROZEN_BACKOFF: Duration = Duration::from_millis(50);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -39,15 +39,15 @@ pub(crate) struct Driver {
     progress: Arc<Mutex<Progress>>,
     commands: mpsc::UnboundedReceiver<DriverCommand>,
     capture: Option<Capture>,
-    /// Since when commands on the ranges are held.
+    /// When the ranges were frozen.
     frozen_at: Option<Instant>,
     /// The newest batch with a write made before the freeze.
     frozen_batch: BatchNo,
-    /// The target is asked to decide as soon as it can be.
+    /// Set if the target must be asked to decide at the next opportunity.
     wants_decision: bool,
-    /// How often END was sent.
+    /// Number of END frames sent.
     attempt: u32,
-    /// How long to wait after the next trouble.
+    /// Delay after the next failure.
     backoff: Duration,
 }
 
@@ -77,10 +77,10 @@ impl Driver {
         }
     }
 
-    /// Until both sides know the outcome, or the node stops.
+    /// Runs until both sides know the outcome or the shard shuts down.
     pub(crate) async fn run(mut self) {
         let (id, peer) = (self.id, self.terms.peer.name.clone());
-        tracing::info!(%id, peer, state = ?self.state, "handoff: giving");
+        tracing::info!(%id, peer, state = ?self.state, "handoff source state");
         if self.state.is_open() {
             self.estimate();
         }
@@ -88,7 +88,7 @@ impl Driver {
             let Err(trouble) = self.session().await else { continue };
             let text = trouble.to_string();
             if self.progress.lock().fail(text.clone(), Instant::now()) {
-                tracing::warn!(%id, peer, trouble = text, "handoff: trying again");
+                tracing::warn!(%id, peer, error = text, "handoff failed; retrying");
             }
             let longest = match self.state {
                 SourceState::Frozen => MAX_FROZEN_BACKOFF,
@@ -99,24 +99,24 @@ impl Driver {
             self.wait(backoff).await;
         }
         self.progress.lock().error = None;
-        tracing::info!(%id, peer, state = ?self.state, "handoff: giving is over for now");
+        tracing::info!(%id, peer, state = ?self.state, "handoff source stopped");
     }
 
-    /// A stopping node enters no freeze, but one that is frozen still waits for the decision.
+    /// During shutdown the driver exits, unless it is frozen and must wait for the decision.
     fn is_over(&self) -> bool {
         let stops = self.context.drain.is_draining() && self.state != SourceState::Frozen;
         self.state.is_finished() || stops
     }
 
-    /// Before the next attempt. Commands are obeyed meanwhile, and what is captured is let go, as
-    /// the next stream finds it by its version.
+    /// Waits before the next attempt, while still handling commands. Captured writes are discarded,
+    /// because the next scan finds them by their versions.
     async fn wait(&mut self, backoff: Duration) {
         let mut peers = self.context.peers.clone();
         peers.mark_unchanged();
         let drain = self.context.drain.clone();
         let mut rest = std::pin::pin!(sleep(backoff));
         while !self.is_over() {
-            // Writers that wait for the queue are not to wait for the target.
+            // Keep the queue empty, so that an unreachable target does not block writes.
             let queue = self.capture.as_mut().map(|capture| {
                 capture.discard();
                 capture.queue()
@@ -125,7 +125,7 @@ impl Driver {
                 biased;
                 Some(command) = self.commands.recv() => {
                     if let Err(trouble) = self.obey(command).await {
-                        tracing::warn!(id = %self.id, %trouble, "handoff: a command failed");
+                        tracing::warn!(id = %self.id, error = %trouble, "handoff command failed");
                     }
                 }
                 () = capture::pushed(queue.as_deref()) => {}
@@ -136,7 +136,7 @@ impl Driver {
         }
     }
 
-    /// What the machine makes of a command.
+    /// Applies a command to the state machine.
     async fn obey(&mut self, command: DriverCommand) -> anyhow::Result<SourceOutcome> {
         let event = match command {
             DriverCommand::Cancel => SourceEvent::Cancel,
@@ -147,7 +147,7 @@ impl Driver {
         Ok(outcome)
     }
 
-    /// One event of the machine; what it decides is durable and in force after.
+    /// Applies an event to the state machine and waits until the result is durable and in effect.
     async fn event(&mut self, event: SourceEvent) -> anyhow::Result<SourceOutcome> {
         let outcome = self.record(event).await?;
         Ok(self.follow(event, outcome).await)
@@ -160,12 +160,12 @@ impl Driver {
         self.context.ownership.ask(ask).await
     }
 
-    /// Does here what the machine has made of an event.
+    /// Updates the driver to match the state machine's outcome.
     async fn follow(&mut self, event: SourceEvent, outcome: SourceOutcome) -> SourceOutcome {
         let before = self.state;
         self.state = outcome.state;
         if before != self.state {
-            tracing::info!(id = %self.id, ?event, state = ?self.state, "handoff: giving");
+            tracing::info!(id = %self.id, ?event, state = ?self.state, "handoff source state");
             self.note_change(before);
         }
         if outcome.effects.contains(&SourceEffect::CloseCapture)
@@ -193,21 +193,22 @@ impl Driver {
         }
     }
 
-    /// The ranges are served again, here or by the target: it serves them before it says YES.
+    /// Records the pause, which is over once either side serves. The target serves before its YES.
     fn end_pause(&mut self) {
         if let Some(frozen_at) = self.frozen_at.take() {
             self.context.metrics.record_pause(frozen_at.elapsed());
         }
     }
 
-    /// Where the target is now.
+    /// Returns the target's current address.
     fn address(&self) -> Option<String> {
         self.context.peers.borrow().addresses.get(&self.terms.peer.name).cloned()
     }
 
     async fn connect(&self) -> anyhow::Result<Link> {
         let peer = &self.terms.peer.name;
-        let address = self.address().with_context(|| format!("no address of {peer} is known"))?;
+        let address =
+            self.address().with_context(|| format!("the address of {peer} is unknown"))?;
         let reached = reach(self.context.peers.clone(), peer, &address).await;
         reached.map_err(|cause| anyhow!("{peer} at {address} is not reachable: {cause}"))
     }
@@ -230,7 +231,7 @@ impl Driver {
         }))
     }
 
-    /// Estimates what is to move, beside everything else.
+    /// Estimates in the background how much data there is to move.
     fn estimate(&self) {
         let (store, ranges) = (self.context.store.clone(), self.terms.ranges.clone());
         let now_ms = self.context.clock.expiry_now();
@@ -242,14 +243,14 @@ impl Driver {
         tokio::spawn(async move {
             match estimate.await {
                 Ok(Count { keys, bytes, .. }) => progress.lock().total = Moved { keys, bytes },
-                Err(error) => tracing::warn!(%error, "cannot estimate what is to move"),
+                Err(error) => tracing::warn!(%error, "cannot estimate the handoff's size"),
             }
         });
     }
 }
 
-/// Connects while the peer is at this address. A dead machine refuses nothing, and the writers of
-/// a frozen range are not to wait for it once another copy leads.
+/// Connects to the peer, giving up if its address changes. A dead machine does not refuse
+/// connections, and frozen writes must not wait for the timeout once another replica is leader.
 async fn reach(
     mut peers: watch::Receiver<Peers>,
     peer: &str,
@@ -259,10 +260,10 @@ async fn reach(
     tokio::select! {
         biased;
         true = async { peers.wait_for(has_moved).await.is_ok() } => {
-            bail!("it is at another address now")
+            bail!("the address has changed")
         }
         connected = timeout(CONNECT_TIMEOUT, connect(address)) => {
-            Ok(Link::new(connected.map_err(|_| anyhow!("no answer"))??))
+            Ok(Link::new(connected.map_err(|_| anyhow!("connection timed out"))??))
         }
     }
 }
@@ -274,7 +275,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_that_the_target_has_left_is_not_waited_for() {
+    async fn connect_aborts_when_the_target_address_changes() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let (peers, known) = watch::channel(Peers::default());
@@ -283,7 +284,7 @@ mod tests {
             || reaching.as_mut().poll(&mut std::task::Context::from_waker(Waker::noop()));
         assert!(poll().is_pending());
         peers.send_modify(|peers| drop(peers.addresses.insert("b".into(), "elsewhere".into())));
-        let Poll::Ready(Err(error)) = poll() else { panic!("it still waits") };
-        assert_eq!(error.to_string(), "it is at another address now");
+        let Poll::Ready(Err(error)) = poll() else { panic!("still connecting") };
+        assert_eq!(error.to_string(), "the address has changed");
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. The driver of one handoff at its target. It is the one place where the handoff's records
-//! are applied and where it is decided, so nothing is applied after a decision.
+//! Shell. Drives the target side of one handoff. The same task applies the records and makes the
+//! decision, so nothing can be applied after the decision.
 
 mod receive;
 
@@ -21,7 +21,7 @@ use crate::ownership::{DriverCommand, Message, Progress};
 use crate::store_work;
 use receive::{Confirmation, Connection, synced};
 
-/// For how long a stopping target waits for the END of a stream that is under way.
+/// How long a target that is shutting down waits for the END of a stream in progress.
 const DRAIN_WAIT: Duration = Duration::from_millis(200);
 
 pub(crate) struct Driver {
@@ -31,7 +31,7 @@ pub(crate) struct Driver {
     terms: Terms,
     progress: Arc<Mutex<Progress>>,
     connection: Option<Connection>,
-    /// What is in the store; on disk after the next sync.
+    /// Progress applied to the store, which is durable after the next sync.
     received: Received,
 }
 
@@ -47,14 +47,14 @@ impl Driver {
         Self { context, id, state, terms, progress, connection, received }
     }
 
-    /// Until the outcome is known on both sides, or the node stops.
+    /// Runs until both sides know the outcome or the shard shuts down.
     pub(crate) async fn run(
         mut self,
         mut commands: mpsc::UnboundedReceiver<DriverCommand>,
         mut connections: mpsc::UnboundedReceiver<Greeted>,
     ) {
         let (id, peer) = (self.id, self.terms.peer.name.clone());
-        tracing::info!(%id, peer, state = ?self.state, "handoff: receiving");
+        tracing::info!(%id, peer, state = ?self.state, "handoff target state");
         let drain = self.context.drain.clone();
         let mut stop_at = None;
         while !self.state.is_finished() {
@@ -94,18 +94,18 @@ impl Driver {
             self.forget().await;
         }
         self.progress.lock().error = None;
-        tracing::info!(%id, peer, state = ?self.state, "handoff: receiving is over for now");
+        tracing::info!(%id, peer, state = ?self.state, "handoff target stopped");
     }
 
-    /// A new connection takes the place of an older one, of which nothing more is applied.
+    /// Replaces the current connection. Nothing more is applied from the old one.
     async fn connect(&mut self, link: Link, hello: &Hello) -> anyhow::Result<()> {
         self.connection = Some(Connection::new(link, &self.terms.ranges));
-        ensure!(terms_of(hello) == self.terms, "the greeting names other terms than the record");
+        ensure!(terms_of(hello) == self.terms, "the hello frame's terms differ from the record");
         self.reload().await?;
         self.decide(event_of(hello.standing), TargetFacts::default()).await
     }
 
-    /// What is in the store is on disk after this, and known here.
+    /// Syncs the store and reloads the handoff's progress from it.
     async fn reload(&mut self) -> anyhow::Result<()> {
         let (store, name) = (self.context.store.clone(), self.note_name());
         let note = store_work::run(move || {
@@ -123,13 +123,13 @@ impl Driver {
         Ok(())
     }
 
-    /// One event of the machine, and its answers once it is durable.
+    /// Applies an event to the state machine, and replies once the result is durable.
     async fn decide(&mut self, event: TargetEvent, facts: TargetFacts) -> anyhow::Result<()> {
         let (id, terms) = (self.id, self.terms.clone());
         let ask = |reply| Message::Target { id, terms, event, facts, is_driver: true, reply };
         let outcome = self.context.ownership.ask(ask).await?;
         if outcome.state != self.state {
-            tracing::info!(%id, ?event, state = ?outcome.state, "handoff: receiving");
+            tracing::info!(%id, ?event, state = ?outcome.state, "handoff target state");
             self.state = outcome.state;
         }
         if let Some(connection) = &self.connection {
@@ -138,7 +138,7 @@ impl Driver {
         Ok(())
     }
 
-    /// After trouble the source has to come again.
+    /// Closes the connection after an error. The source must reconnect.
     fn disconnect(&mut self, trouble: &anyhow::Error) {
         let Some(connection) = self.connection.take() else { return };
         if matches!(trouble.downcast_ref(), Some(LinkError::Ended)) {
@@ -147,15 +147,15 @@ impl Driver {
         let text = trouble.to_string();
         connection.link.send(ToSource::Failed(text.clone()).encode());
         if self.progress.lock().fail(text.clone(), Instant::now()) {
-            tracing::warn!(id = %self.id, trouble = text, "handoff: a stream was given up");
+            tracing::warn!(id = %self.id, error = text, "handoff stream aborted");
         }
     }
 
-    /// Notes of a finished handoff are of no more use.
+    /// Removes the progress note of a finished handoff.
     async fn forget(&self) {
         let (store, name) = (self.context.store.clone(), self.note_name());
         if let Err(error) = store_work::run(move || store.remove_note(&name)).await {
-            tracing::debug!(%error, "cannot remove a note");
+            tracing::debug!(%error, "cannot remove a handoff's progress note");
         }
     }
 
@@ -164,11 +164,11 @@ impl Driver {
     }
 }
 
-/// What happens on a connection.
+/// An event on the source's connection.
 enum Event {
-    /// Something of it is on disk.
+    /// A sync has completed.
     Synced(anyhow::Result<Confirmation>),
-    /// The source has sent something.
+    /// A frame has arrived.
     Frame(Result<Bytes, LinkError>),
 }
 

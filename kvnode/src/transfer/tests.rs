@@ -1,4 +1,4 @@
-//! Whole nodes in this process, on loopback, that hand ranges to each other.
+//! Tests of handoffs between complete shards that run in this process on loopback.
 
 mod chaos;
 mod durable_answers;

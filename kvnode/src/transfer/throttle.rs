@@ -1,10 +1,10 @@
-//! Shell. How fast this node streams, over all its handoffs: by a bound on bytes a second, where
-//! there is one; else at full speed while no clients are served, and with rests between pieces
-//! beside clients.
+//! Shell. Throttles all of a shard's outgoing handoffs. A configured rate limit always applies.
+//! Without one, scans run at full speed on an idle shard and pause between chunks under client
+//! load.
 //!
-//! What was captured is charged and never waits, as writers would wait for it; the scan pays for
-//! both. But it pays at most twice its own bytes: however much is written, it goes on at half the
-//! bound, and so every handoff ends.
+//! Captured writes are charged but never delayed, since that would block clients; the scan waits
+//! for both. It is charged at most twice its own size, so it proceeds at no less than half the rate
+//! under any write load, and every handoff finishes.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,14 +17,14 @@ use tokio::time::Instant;
 use super::{RateLimit, Rests};
 use crate::metrics::Metrics;
 
-/// From how many commands a second on clients count as being served.
+/// Command rate at or above which the shard counts as busy.
 const BUSY_COMMANDS_PER_SECOND: u64 = 1_000;
-/// How often it is looked at how many there were.
+/// Minimum interval between samples of the command rate.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How many times longer than a piece of work the rest after it is. Of a scan only the reading is
-/// known here, about a quarter of what a piece costs on both sides.
+/// Ratio of a pause to the work before it. Only a scan's read time is measured, which is about a
+/// quarter of a chunk's total cost on both sides.
 const REST_FACTOR: u32 = 24;
-/// The longest rest, after which it is looked at again whether there is a bound.
+/// Maximum length of one pause or sleep, after which the rate limit is checked again.
 const MAX_REST: Duration = Duration::from_millis(250);
 
 #[derive(Debug)]
@@ -32,20 +32,20 @@ pub(crate) struct Throttle {
     clients: Arc<Metrics>,
     rests: Rests,
     limit: RateLimit,
-    /// With the bound on bytes a second.
+    /// Supplies the current rate limit.
     peers: watch::Receiver<Peers>,
     account: Mutex<Account>,
 }
 
 #[derive(Debug)]
 struct Account {
-    /// How many captured bytes may still be charged before the scan has sent more.
+    /// Captured bytes that may still be charged before the scan sends its next chunk.
     captured_left: u64,
     clients: Activity,
 }
 
 impl Throttle {
-    /// Counts the commands of these metrics.
+    /// Creates a throttle that detects load from the command count in `clients`.
     pub(crate) fn new(
         clients: Arc<Metrics>,
         rests: Rests,
@@ -57,12 +57,12 @@ impl Throttle {
         Self { clients, rests, limit, peers, account }
     }
 
-    /// The bound that is in force now, in bytes per second.
+    /// Returns the current rate limit in bytes per second.
     fn rate(&self) -> Option<u64> {
         self.peers.borrow().max_bytes_per_second
     }
 
-    /// Counts bytes of the scan that are sent, and which it took so long to read.
+    /// Charges a scan chunk of `n_bytes` that took `reading` of CPU time to read.
     pub(crate) fn charge_scan(&self, n_bytes: u64, reading: Duration) {
         let rest = self.rest_after(reading);
         self.account.lock().captured_left = n_bytes;
@@ -72,7 +72,7 @@ impl Throttle {
         }
     }
 
-    /// For how long to leave the processors to clients after so much work in the background.
+    /// Returns how long to pause after `work` of background CPU time. Zero on an idle shard.
     pub(crate) fn rest_after(&self, work: Duration) -> Duration {
         let n_commands = self.clients.total_commands();
         if self.account.lock().clients.are_served(Instant::now(), n_commands) {
@@ -82,7 +82,7 @@ impl Throttle {
         }
     }
 
-    /// Counts captured bytes that are sent.
+    /// Charges captured bytes that are being sent.
     pub(crate) fn charge_captured(&self, n_bytes: u64) {
         let mut account = self.account.lock();
         let charged = n_bytes.min(account.captured_left);
@@ -92,14 +92,14 @@ impl Throttle {
         }
     }
 
-    /// Returns when nothing is owed.
+    /// Waits until the next chunk may be sent.
     pub(crate) async fn ready(&self) {
         while !self.is_ready() {
             tokio::time::sleep(self.owed().min(MAX_REST)).await;
         }
     }
 
-    /// Whether nothing is owed.
+    /// Returns whether the next chunk may be sent now.
     pub(crate) fn is_ready(&self) -> bool {
         self.owed().is_zero()
     }
@@ -112,7 +112,7 @@ impl Throttle {
     }
 }
 
-/// Whether clients are served, by a look that is not much older than [`LOOK_EVERY`].
+/// Detects client load by sampling the command count, at most once per [`LOOK_EVERY`].
 #[derive(Debug)]
 struct Activity {
     looked_at: Instant,
@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scan_waits_for_what_a_snapshot_has_sent() {
+    fn scan_shares_the_rate_limit_with_snapshots() {
         let (throttle, peers) = throttle();
         set_rate(&peers, Some(1_024));
         assert!(throttle.is_ready());
@@ -173,19 +173,19 @@ mod tests {
     }
 
     #[test]
-    fn clients_are_served_from_so_many_commands_a_second_on() {
+    fn shard_is_busy_from_the_threshold_rate() {
         let (begin, second) = (Instant::now(), Duration::from_secs(1));
         for (n_commands, busy) in [(999, false), (1_000, true)] {
             let mut activity = Activity { looked_at: begin, n_commands: 0, is_busy: false };
             assert_eq!(activity.are_served(begin + second, n_commands), busy);
             let soon = begin + second + LOOK_EVERY / 2;
-            assert_eq!(activity.are_served(soon, n_commands), busy, "not looked at again yet");
-            assert!(!activity.are_served(begin + second * 2, n_commands), "none since");
+            assert_eq!(activity.are_served(soon, n_commands), busy, "not sampled again yet");
+            assert!(!activity.are_served(begin + second * 2, n_commands), "no commands since");
         }
     }
 
     #[test]
-    fn a_scan_rests_beside_clients_only() {
+    fn scan_pauses_only_under_client_load() {
         let (throttle, peers) = throttle();
         throttle.charge_scan(1_000, 10 * MS);
         assert_eq!(throttle.owed(), Duration::ZERO);
@@ -195,9 +195,9 @@ mod tests {
         assert!(owed > 100 * MS && owed <= 10 * REST_FACTOR * MS, "{owed:?}");
         assert_eq!(throttle.rest_after(Duration::from_secs(10)), MAX_REST);
         set_rate(&peers, Some(u64::MAX));
-        assert!(throttle.owed() <= MS, "a bound says how fast, clients or not");
+        assert!(throttle.owed() <= MS, "a rate limit replaces the pauses");
         throttle.charge_scan(1_000, 10 * MS);
         set_rate(&peers, None);
-        assert!(throttle.owed() <= owed, "no rests are left from a time with a bound");
+        assert!(throttle.owed() <= owed, "no pauses accrue under a rate limit");
     }
 }

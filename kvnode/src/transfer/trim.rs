@@ -1,5 +1,5 @@
-//! Shell. Deletes in the background what is to be deleted: records of ranges that were given away
-//! or refused, and tombstones that an ended handoff left. What is not done survives a restart.
+//! Shell. Deletes obsolete data in the background: records of ranges that were handed off or
+//! refused, and tombstones left by a finished handoff. Unfinished work resumes after a restart.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -14,13 +14,12 @@ use super::Context;
 use crate::ownership::{Message, TrimJob};
 use crate::store_work;
 
-/// The longest sleep between two looks at whether to stop.
+/// Maximum sleep between checks of the stop flag.
 const NAP: Duration = Duration::from_millis(20);
-/// How long to wait after a failure that does not end the process: data that cannot be read may
-/// stay so.
+/// Delay after a non-fatal error. It is long because unreadable data may stay unreadable.
 const RETRY: Duration = Duration::from_secs(60);
 
-/// Does the job, and tells the actor, unless the node stops before.
+/// Runs the job and notifies the actor, unless shutdown interrupts it.
 pub(super) async fn run(context: Arc<Context>, job: TrimJob) {
     let (id, kind, ranges) = (job.id, job.kind, job.ranges.clone());
     let deleted = store_work::run({

@@ -1,8 +1,8 @@
-//! Pure. What source and target of a handoff say to each other.
+//! Pure. The wire format between the source and the target of a handoff.
 //!
-//! A frame is: length of what follows (4 bytes), version of the format (1), kind (1), content.
-//! Numbers are big-endian. The source connects and greets; the stream goes on from the cursor in
-//! the target's answer, and everything within one connection is in order.
+//! A frame consists of the length of the rest (4 bytes), the format version (1), the kind (1) and
+//! the payload. Numbers are big-endian. The source connects and sends a hello frame, and the stream
+//! resumes from the cursor in the target's reply. Frames on one connection are ordered.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use handoff::{ClusterId, Cursor, Epoch, HandoffId, Moved, Server, Version};
@@ -12,25 +12,25 @@ use serde::{Deserialize, Serialize};
 use shard_api::Secret;
 use store::RecordKey;
 
-/// The version of all frames.
+/// The format version in every frame.
 pub(crate) const WIRE_VERSION: u8 = 1;
-/// The most ranges that a greeting names: more than the tokens of any one server.
+/// Maximum number of ranges in a hello frame. It exceeds the token count of any shard.
 pub(crate) const MAX_RANGES: usize = 16_384;
-/// What a record costs in a chunk beside its bytes.
+/// Size of a record's two length prefixes in a chunk.
 pub(crate) const RECORD_OVERHEAD_BYTES: usize = 8;
 /// Length, version and kind.
 const HEAD_BYTES: usize = LENGTH_BYTES + 2;
-/// The content of most frames that are no chunk takes less.
+/// Initial payload capacity, which is enough for most frames other than chunks.
 const SHORT_CONTENT_BYTES: usize = 58;
 
-/// A frame that does not follow the format.
+/// An error in decoding a frame.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum WireError {
-    #[error("a frame has version {0}, this program reads {WIRE_VERSION}")]
+    #[error("frame has version {0}, but this binary reads {WIRE_VERSION}")]
     Version(u8),
-    #[error("a frame of kind {0} is not known here")]
+    #[error("unknown frame kind {0}")]
     Kind(u8),
-    #[error("a frame is cut short or holds impossible values")]
+    #[error("frame is truncated or has invalid values")]
     Malformed,
 }
 
@@ -46,21 +46,21 @@ impl From<TryGetError> for WireError {
     }
 }
 
-/// Where the source stands when it connects.
+/// The source's state when it connects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Standing {
-    /// It copies, and asks from where.
+    /// The source is copying and needs the target's cursor.
     Copying,
-    /// It is frozen, and asks how the target stands.
+    /// The source is frozen and needs the target's decision or cursor.
     Frozen,
-    /// It has recorded that the target owns the ranges.
+    /// The source has recorded that the target owns the ranges.
     Given,
-    /// It has dropped the handoff.
+    /// The source has dropped the handoff.
     Dropped,
 }
 
-/// The greeting of a source.
+/// The source's handshake, which identifies the handoff.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     pub(crate) id: HandoffId,
@@ -81,33 +81,33 @@ pub(crate) struct End {
     pub(crate) version_clock: Version,
 }
 
-/// From the source.
+/// A frame from the source to the target.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ToTarget {
-    /// Before the greeting, where the servers ask each other for a token.
+    /// Precedes the hello frame if a token is configured.
     Token(Secret),
     Hello(Box<Hello>),
     /// Encoded records, tombstones included.
     Chunk(Vec<(RecordKey, Bytes)>),
-    /// What the source has sent all of.
+    /// Everything up to this cursor has been sent.
     Watermark(Cursor),
-    /// To be answered by a confirmation; with an estimate of the whole.
+    /// Requests a confirmation and carries the estimated size of the handoff.
     Heartbeat {
         total: Moved,
     },
     End(End),
-    /// The target is to decide at once.
+    /// Asks the target to decide immediately.
     DecideNow,
     Given,
     Dropped,
 }
 
-/// From the target.
+/// A frame from the target to the source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ToSource {
-    /// Not decided; everything up to the cursor is durable.
+    /// The target has not decided. Everything up to the cursor is durable.
     NotYet(Cursor),
-    /// Everything up to the cursor, and so many bytes of this connection, is durable.
+    /// Everything up to the cursor, and `received_bytes` of this connection, is durable.
     Confirm {
         cursor: Cursor,
         received_bytes: u64,
@@ -116,7 +116,7 @@ pub(crate) enum ToSource {
     Yes(Moved),
     No,
     Settled,
-    /// This connection is not taken; the text says why.
+    /// The target is closing the connection for the given reason.
     Failed(String),
 }
 
@@ -137,7 +137,7 @@ const SETTLED: u8 = 69;
 const FAILED: u8 = 70;
 
 impl ToTarget {
-    /// The frame with its length in front.
+    /// Encodes the frame, including its length prefix.
     pub(crate) fn encode(&self) -> Bytes {
         frame(self.content_bytes(), |out| match self {
             Self::Token(token) => {
@@ -167,7 +167,7 @@ impl ToTarget {
                 out.put_u8(END);
                 out.put_u32(end.attempt);
                 out.put_u64(end.watermark);
-                // Earlier releases take a time from here before which theirs does not fall.
+                // Earlier releases read a lower limit for their expiry clock from this field.
                 out.put_u64(0);
                 out.put_u64(end.version_clock);
             }
@@ -185,7 +185,7 @@ impl ToTarget {
         records.iter().map(of).sum()
     }
 
-    /// Reads a frame without its length.
+    /// Decodes a frame whose length prefix has been removed.
     pub(crate) fn decode(frame: Bytes) -> Result<Self, WireError> {
         let (kind, mut content) = open(frame)?;
         let message = match kind {
@@ -211,7 +211,7 @@ impl ToTarget {
 }
 
 impl ToSource {
-    /// The frame with its length in front.
+    /// Encodes the frame, including its length prefix.
     pub(crate) fn encode(&self) -> Bytes {
         frame(SHORT_CONTENT_BYTES, |out| match self {
             Self::NotYet(cursor) => {
@@ -237,7 +237,7 @@ impl ToSource {
         })
     }
 
-    /// Reads a frame without its length.
+    /// Decodes a frame whose length prefix has been removed.
     pub(crate) fn decode(frame: Bytes) -> Result<Self, WireError> {
         let (kind, mut content) = open(frame)?;
         let message = match kind {
@@ -257,7 +257,7 @@ impl ToSource {
     }
 }
 
-/// A frame whose content is most likely of so many bytes.
+/// Builds a frame. `content_bytes` is only a capacity hint.
 fn frame(content_bytes: usize, write: impl FnOnce(&mut BytesMut)) -> Bytes {
     let mut out = BytesMut::with_capacity(HEAD_BYTES + content_bytes);
     out.put_u32(0);
@@ -339,7 +339,7 @@ fn get_moved(from: &mut Bytes) -> Result<Moved, WireError> {
     Ok(Moved { keys: from.try_get_u64()?, bytes: from.try_get_u64()? })
 }
 
-/// How far a target is, kept in its store in the same commits as the records.
+/// A target's progress, stored in the same commits as the records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Received {
     pub(crate) cursor: Cursor,
@@ -367,7 +367,7 @@ impl Received {
     }
 }
 
-/// Holds of any stream: what is read of it is written so that it is read alike.
+/// Fuzz check: every frame that decodes from `stream` must survive a round trip.
 pub(crate) fn check_any(stream: &[u8]) {
     let mut stream = Bytes::copy_from_slice(stream);
     while let Ok(Some(length)) = frame_len(&stream, MAX_SHORT_FRAME_BYTES) {

@@ -1,4 +1,4 @@
-//! Shell. What the actor does with each request of the coordinator.
+//! Shell. The ownership actor's handling of coordinator requests.
 
 use handoff::{Acceptance, Epoch, HandoffId, Refusal, Terms, TrimKind, Version};
 use ring::RangeSet;
@@ -8,13 +8,13 @@ use super::{Actor, ChangeError, DriverCommand, Message, Reply};
 use crate::executor::Admission;
 use crate::store_work;
 
-/// Ranges whose old records are being deleted.
+/// A request that waits for stale records to be deleted from its ranges.
 pub(super) struct Preparation {
     purpose: Purpose,
     replies: Vec<Reply<()>>,
 }
 
-/// What is decided when they are gone.
+/// The decision to make once the ranges are empty.
 #[derive(Clone, Debug, PartialEq)]
 enum Purpose {
     Receive(HandoffId, Terms),
@@ -45,7 +45,7 @@ impl Actor {
             return self.answer(reply, Err(refusal.into()));
         }
         let change = request.change;
-        tracing::debug!(term = request.term, change = change.name(), "the coordinator asks");
+        tracing::debug!(term = request.term, change = change.name(), "coordinator request");
         if matches!(change, Change::Receive { .. } | Change::Grant { .. }) {
             self.end_retirement().await;
         }
@@ -56,7 +56,7 @@ impl Actor {
         }
     }
 
-    /// A retired node is asked again: perhaps a newer committed ring lists it.
+    /// If the shard has retired, rereads the committed ring, which may list it again.
     async fn end_retirement(&mut self) {
         if self.decisions.retired().is_some()
             && let Ok(committed) = self.env.ring.read().await
@@ -65,7 +65,7 @@ impl Actor {
         }
     }
 
-    /// Does what is asked, or says what ranges have to be emptied for.
+    /// Applies the change, or returns it as a [`Purpose`] if its ranges must be emptied first.
     fn decide(&mut self, change: Change) -> Result<Option<Purpose>, Refusal> {
         match change {
             Change::Term => {}
@@ -75,7 +75,7 @@ impl Actor {
                     *known = peers;
                     is_new
                 });
-                // Who asks is back, and so may be the ring document.
+                // The coordinator is reachable, so the ring document may be too.
                 if self.admission != Admission::Admitted {
                     self.env.read_ring.notify_one();
                 }
@@ -121,8 +121,8 @@ impl Actor {
         }
     }
 
-    /// Deletes whatever lies in the ranges, off this task; [`Self::prepared`] goes on. A repeat
-    /// waits for the first one.
+    /// Deletes all records in the ranges on another task, then continues in [`Self::prepared`]. A
+    /// duplicate request waits for the original.
     fn prepare(&mut self, purpose: Purpose, reply: Reply<()>) {
         let mut running = self.preparations.iter_mut();
         if let Some(same) = running.find(|other| other.purpose == purpose) {
@@ -148,8 +148,7 @@ impl Actor {
         });
     }
 
-    /// The ranges hold no records any more: what they were emptied for is decided, if it may be
-    /// yet.
+    /// Finishes a preparation: makes the pending decision if it is still allowed, and replies.
     pub(super) fn prepared(&mut self, ranges: &RangeSet, emptied: Result<(), String>) {
         let mut running = self.preparations.iter();
         let Some(at) = running.position(|one| one.ranges() == ranges) else { return };
@@ -157,7 +156,7 @@ impl Actor {
         let result = match emptied {
             Ok(()) => self.decide_prepared(purpose).map_err(ChangeError::from),
             Err(error) => {
-                tracing::error!(error, "cannot delete old records in ranges that are to come");
+                tracing::error!(error, "cannot delete stale records in incoming ranges");
                 Err(ChangeError::Failed(error))
             }
         };

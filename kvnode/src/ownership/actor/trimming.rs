@@ -1,4 +1,4 @@
-//! Shell. Which records of ranges that were given away, and which tombstones, are deleted next.
+//! Shell. Schedules the deletion of tombstones and of records in ranges that were handed off.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,13 +12,13 @@ use tokio::time::Instant;
 use super::Actor;
 use crate::ownership::TrimJob;
 
-/// A delay that nobody lives to see; an instant after a longer one could not be told.
+/// Caps the configured delay, so that adding it to an `Instant` cannot overflow.
 const MAX_DELAY: Duration = Duration::from_secs(u32::MAX as u64);
 
-/// When records are deleted: one job after the other until nothing is left.
+/// The state of trimming, which runs one job at a time.
 #[derive(Default)]
 pub(super) struct Trims {
-    /// Until then they stay. None where there is nothing to delete.
+    /// When trimming may start, or `None` if there is nothing to delete.
     due_at: Option<Instant>,
     running: Option<Running>,
 }
@@ -26,12 +26,12 @@ pub(super) struct Trims {
 struct Running {
     ranges: RangeSet,
     stop: Arc<AtomicBool>,
-    /// Goes with the job.
+    /// Dropped when the job finishes.
     ended: watch::Sender<()>,
 }
 
 impl Trims {
-    /// When [`Actor::trim`] has something to do.
+    /// Returns when [`Actor::trim`] should be called next.
     pub(super) fn wake_at(&self) -> Option<Instant> {
         self.due_at.filter(|_| self.running.is_none())
     }
@@ -40,7 +40,7 @@ impl Trims {
         self.running = None;
     }
 
-    /// Stops the job that deletes in any of these ranges; the sender is gone when it has ended.
+    /// Stops the running job if it overlaps `ranges`. The returned channel closes when it finishes.
     pub(super) fn stop(&self, ranges: &RangeSet) -> Option<watch::Receiver<()>> {
         let overlaps = |running: &&Running| !running.ranges.intersection(ranges).is_empty();
         let running = self.running.as_ref().filter(overlaps)?;
@@ -50,8 +50,8 @@ impl Trims {
 }
 
 impl Actor {
-    /// Starts the next job that nothing stands against. A change of the ring is over sooner where
-    /// nobody deletes meanwhile; but who owns nothing any more may leave when it has deleted all.
+    /// Starts the next eligible job. Jobs are delayed because they slow down a rebalance, except on
+    /// a shard that owns nothing, which cannot leave until it has deleted everything.
     pub(super) fn trim(&mut self) {
         if self.trims.running.is_some() {
             return;
@@ -69,7 +69,7 @@ impl Actor {
         }
     }
 
-    /// Tombstones stay where a capture is open: a resumed stream may have to send them.
+    /// Tombstones are kept while a capture is open, because a resumed stream may have to send them.
     fn trim_job(&self, trim: &Trim) -> Option<TrimJob> {
         let Trim { id, kind, mut ranges, mut max_version } = trim.clone();
         for preparation in &self.preparations {

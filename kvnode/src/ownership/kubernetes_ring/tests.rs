@@ -10,7 +10,7 @@ use super::*;
 
 const PATH: &str = "/apis/ringkv.dev/v1alpha1/namespaces/apps/kvclusters/demo";
 
-/// What the node makes of this answer of the API server.
+/// Reads the ring from a fake API server that sends this response.
 async fn read(status: u16, body: Value) -> Result<RingDocument, String> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let address = listener.local_addr().unwrap();
@@ -47,7 +47,7 @@ fn refusal(code: u16, message: &str) -> Value {
 }
 
 #[tokio::test]
-async fn the_ring_is_that_of_the_status() {
+async fn reads_the_ring_from_the_status() {
     let members = [("demo-0", "0123456789abcdef0123456789abcdef")];
     let cluster = "f".repeat(32);
     let document = RingDocument::bootstrap(&cluster, ring::Placement::Classic, 4, members).unwrap();
@@ -58,7 +58,7 @@ async fn the_ring_is_that_of_the_status() {
 }
 
 #[tokio::test]
-async fn a_refusal_says_what_is_missing() {
+async fn api_errors_name_what_is_missing() {
     let error = read(403, refusal(403, "forbidden")).await.unwrap_err();
     assert!(error.contains("Role demo-nodes in namespace apps"), "{error}");
     let mut missing = refusal(404, "kvclusters.ringkv.dev \"demo\" not found");
@@ -68,10 +68,10 @@ async fn a_refusal_says_what_is_missing() {
 }
 
 #[tokio::test]
-async fn an_api_server_that_is_away_is_named() {
+async fn unreachable_api_server_is_reported() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let client = client(listener.local_addr().unwrap());
     drop(listener);
     let error = super::read(&cluster(), &client).await.unwrap_err();
-    assert!(error.contains("the API server does not answer: "), "{error}");
+    assert!(error.contains("the API server is unreachable: "), "{error}");
 }

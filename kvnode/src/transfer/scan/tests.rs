@@ -29,16 +29,16 @@ async fn first_piece(store: &Store, durable: Version) -> Piece {
     pieces.recv().await.unwrap().unwrap()
 }
 
-/// A target that holds a write which its source loses would bring it back later.
+/// Otherwise the target could resurrect a write that the source lost.
 #[tokio::test]
-async fn a_piece_comes_when_its_records_are_on_disk() {
+async fn chunk_is_synced_before_it_is_sent() {
     let (engine, store) = store_with_an_unsynced_record();
     let piece = first_piece(&store, VERSION - 1).await;
     assert_eq!((piece.records.len(), engine.n_unsynced()), (1, 0));
 }
 
 #[tokio::test]
-async fn what_is_on_disk_already_waits_for_nothing() {
+async fn durable_records_need_no_sync() {
     let (engine, store) = store_with_an_unsynced_record();
     engine.hold();
     let piece = first_piece(&store, VERSION).await;
@@ -46,7 +46,7 @@ async fn what_is_on_disk_already_waits_for_nothing() {
     engine.let_go();
 }
 
-/// Expiries and tombstones go with the rest: a key that lives for ever or comes back is wrong too.
+/// Without its expiries and tombstones, the target would keep or resurrect dead keys.
 #[tokio::test]
 async fn records_are_sent_as_they_are_stored() {
     let (_engine, store) = store_with_an_unsynced_record();
@@ -69,7 +69,7 @@ async fn records_are_sent_as_they_are_stored() {
 }
 
 #[tokio::test]
-async fn small_pieces_are_everything_together_and_nothing_twice() {
+async fn small_chunks_cover_every_record_exactly_once() {
     let (_engine, store) = store_with_an_unsynced_record();
     let record = Record {
         version: VERSION,

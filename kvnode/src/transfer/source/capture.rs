@@ -1,5 +1,4 @@
-//! Shell. The capture of one handoff: the queue of writes that the data thread fills, and from
-//! which version on they are in it.
+//! Shell. A handoff's capture: the queue to which the data thread adds writes to the moving ranges.
 
 use std::sync::Arc;
 
@@ -15,13 +14,13 @@ use crate::ownership::Message;
 pub(super) struct Capture {
     queue: Arc<CaptureQueue>,
     opened: Option<oneshot::Receiver<OpenedCapture>>,
-    /// Every write that is not in the queue has a version up to this one ...
+    /// The highest version of any write that is not in the queue.
     base: Version,
-    /// ... and is in a batch up to this one.
+    /// The newest batch that holds such a write.
     batch: BatchNo,
 }
 
-/// From where a stream begins.
+/// The boundary between a stream's scan and its captured writes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Base {
     pub(super) version: Version,
@@ -29,7 +28,7 @@ pub(super) struct Base {
 }
 
 impl Capture {
-    /// Asks for the capture; it is in force before anything that is asked for later.
+    /// Requests a capture, which takes effect before any later request to the data thread.
     pub(super) fn open(context: &Context, id: HandoffId, ranges: &RangeSet) -> Self {
         let queue = Arc::new(CaptureQueue::new(context.limits.capture_bytes));
         let (opened, is_opened) = oneshot::channel();
@@ -40,7 +39,7 @@ impl Capture {
             opened,
         };
         if context.control.send(request).is_err() {
-            tracing::debug!(%id, "the data thread has ended");
+            tracing::debug!(%id, "the data thread has stopped");
         }
         Self { queue, opened: Some(is_opened), base: 0, batch: 0 }
     }
@@ -49,7 +48,7 @@ impl Capture {
         Arc::clone(&self.queue)
     }
 
-    /// Lets go of what waits; a scan that begins after it finds it on disk.
+    /// Discards the queued writes. A later scan finds them in the store.
     pub(super) fn discard(&mut self) {
         loop {
             let discarded = self.queue.drain_durable(BatchNo::MAX, usize::MAX);
@@ -59,8 +58,7 @@ impl Capture {
         }
     }
 
-    /// Where a new stream begins: what is older is found by its scan, what is newer is in the
-    /// queue.
+    /// Returns the base for a new stream: older writes are scanned, and newer ones are queued.
     pub(super) async fn base(&mut self) -> Base {
         if let Some(opened) = self.opened.take()
             && let Ok(opened) = opened.await
@@ -81,7 +79,7 @@ impl Capture {
     }
 }
 
-/// Ends when something waits in the queue.
+/// Waits until the queue is non-empty, or forever if there is no queue.
 pub(super) async fn pushed(queue: Option<&CaptureQueue>) {
     match queue {
         Some(queue) => queue.pushed().await,

@@ -1,4 +1,4 @@
-//! Shell. One connection of a source to its target, from the greeting to the outcome.
+//! Shell. One connection from a source to its target, from the handshake to the outcome.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,34 +20,34 @@ use crate::transfer::scan::{self, Piece};
 use crate::transfer::throttle::Throttle;
 use crate::transfer::wire::{End, ToSource, ToTarget};
 
-/// How often the target is asked for a sign of life, and captured writes for a sync.
+/// Interval between heartbeats, and between sync requests for captured writes.
 const TICK: Duration = Duration::from_millis(20);
-/// While the scan goes on nobody waits for captured writes, and many at a time cost less: a sync
-/// at both ends, and their way. They are sent after so long ...
+/// During the scan, captured writes are batched for up to this long. Nothing waits for them yet,
+/// and batching saves frames and syncs on both sides.
 const GATHERED_FOR: Duration = Duration::from_millis(100);
-/// ... or when so many bytes of them wait.
+/// Batch size at which captured writes are sent early.
 const GATHERED_BYTES: usize = 1 << 20;
 
-/// A connection and what was said on it.
+/// The state of one connection.
 struct Session {
     link: Link,
     heard_at: Instant,
     sent_bytes: u64,
     confirmed_bytes: u64,
     stream: Option<Stream>,
-    /// When captured writes were sent last.
+    /// When captured writes were last sent.
     captured_at: Instant,
-    /// The target was asked to decide at once.
+    /// Whether the target has been asked to decide immediately.
     has_asked: bool,
 }
 
-/// What is being sent.
+/// The state of the scan that is being sent.
 struct Stream {
     pieces: mpsc::Receiver<anyhow::Result<Piece>>,
-    /// A piece that was read and waits for the throttle.
+    /// A chunk that has been read and is waiting for the throttle.
     next: Option<anyhow::Result<Piece>>,
     from: Cursor,
-    /// Every write up to this version is in the scan, or was captured and sent.
+    /// Every write up to this version is covered by the scan, or was captured and sent.
     watermark: Version,
     passed: Option<Point>,
     done_at: Option<Instant>,
@@ -70,8 +70,8 @@ impl Session {
         self.sent_bytes.saturating_sub(self.confirmed_bytes)
     }
 
-    /// Says what was sent all of. Below the point from which the stream goes on nothing new is
-    /// claimed before the scan has passed it.
+    /// Sends a watermark for everything sent so far, unless the scan has yet to reach the point
+    /// from which the stream resumed.
     fn claim(&self) {
         if let Some(Stream { from, watermark, passed: Some(point), .. }) = self.stream
             && from.point.is_none_or(|passed| point >= passed)
@@ -84,7 +84,7 @@ impl Session {
         self.stream.as_ref().is_some_and(|stream| stream.done_at.is_none())
     }
 
-    /// Whether captured writes of so many bytes are to be sent now.
+    /// Returns whether `n_bytes` of captured writes should be sent now.
     fn sends_captured(&self, n_bytes: usize) -> bool {
         self.stream.is_some()
             && (!self.scans() || have_gathered(n_bytes, self.captured_at.elapsed()))
@@ -95,7 +95,7 @@ fn have_gathered(n_bytes: usize, gathered_for: Duration) -> bool {
     n_bytes >= GATHERED_BYTES || gathered_for >= GATHERED_FOR
 }
 
-/// The next piece of the scan, when it is its turn; at once where there is no throttle.
+/// Returns the scan's next chunk as soon as the throttle, if any, allows it.
 async fn next_piece(
     stream: Option<&mut Stream>,
     throttle: Option<&Throttle>,
@@ -104,14 +104,14 @@ async fn next_piece(
     if stream.next.is_none() {
         stream.next = Some(stream.pieces.recv().await?);
     }
-    // Last, so that no other handoff can pass the throttle before this piece is charged.
+    // Wait last, so that no other handoff passes the throttle before this chunk is charged.
     if let Some(throttle) = throttle {
         throttle.ready().await;
     }
     stream.next.take()
 }
 
-/// Ends when something was captured, or more of what was is on disk.
+/// Waits until a write is captured or, if some are queued, until more become durable.
 async fn next_captured(queue: Option<&CaptureQueue>, durable: &mut watch::Receiver<BatchNo>) {
     if queue.is_some_and(|queue| queue.len_bytes() > 0) {
         let _ = durable.changed().await;
@@ -121,7 +121,7 @@ async fn next_captured(queue: Option<&CaptureQueue>, durable: &mut watch::Receiv
 }
 
 impl Driver {
-    /// Greets the target and does what follows, until the handoff is over or the connection is.
+    /// Connects and runs the protocol until the driver is done or the connection fails.
     pub(super) async fn session(&mut self) -> anyhow::Result<()> {
         let address = self.address();
         let context = Arc::clone(&self.context);
@@ -153,7 +153,7 @@ impl Driver {
             let sends_captured = session.sends_captured(n_captured_bytes);
             let has_room = session.unconfirmed_bytes() < context.limits.window_bytes;
             let scans = session.scans();
-            // Writers wait for a frozen scan.
+            // Do not throttle a frozen scan, because writes are waiting for it.
             let throttle = (self.state == SourceState::Copying).then_some(&context.throttle);
             tokio::select! {
                 biased;
@@ -173,7 +173,7 @@ impl Driver {
                 }
                 _ = ticks.tick() => {
                     let has_moved = self.address().is_some_and(|now| Some(now) != address);
-                    anyhow::ensure!(!has_moved, "the target is at another address now");
+                    anyhow::ensure!(!has_moved, "the target's address has changed");
                     if sends_captured && n_captured_bytes > 0 {
                         context.store.request_sync();
                     }
@@ -185,7 +185,7 @@ impl Driver {
         Ok(())
     }
 
-    /// The effects that are words to the target.
+    /// Sends the frames that the effects call for.
     fn perform(&mut self, session: &mut Session, effects: &[SourceEffect]) {
         for effect in effects {
             match effect {
@@ -195,7 +195,7 @@ impl Driver {
                     session.has_asked = true;
                     session.send(&ToTarget::DecideNow);
                 }
-                // In force already.
+                // Already handled when the outcome was applied.
                 SourceEffect::CloseCapture => {}
             }
         }
@@ -232,7 +232,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Streams from where the target is; a source that wants a decision asks for that instead.
+    /// Starts streaming from the target's cursor, or requests a decision if one is pending.
     async fn stream(&mut self, session: &mut Session, from: Cursor) -> anyhow::Result<()> {
         let context = Arc::clone(&self.context);
         let base = match (self.state, &mut self.capture) {
@@ -262,8 +262,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Sends captured writes that are durable. In between the scan has its turn: writers may be
-    /// faster than the target for ever.
+    /// Sends durable captured writes, interleaved with scan chunks. Otherwise clients that write
+    /// faster than the target receives would starve the scan.
     fn send_captured(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let (Some(capture), SourceState::Copying) = (&self.capture, self.state) else {
             return Ok(());
@@ -282,7 +282,7 @@ impl Driver {
         Ok(())
     }
 
-    /// A frame of captured writes that are durable, if there are any and the window has room.
+    /// Sends one frame of durable captured writes. Returns `false` if none or the window is full.
     fn send_durable(&self, session: &mut Session, queue: &CaptureQueue) -> bool {
         session.unconfirmed_bytes() < self.context.limits.window_bytes
             && self.send_drained(session, queue, self.context.store.durable())
@@ -342,7 +342,7 @@ impl Driver {
         status.may_freeze()
     }
 
-    /// Step 3 of the protocol: from here until the target decides, writers wait.
+    /// Step 3 of the protocol: writes to the ranges wait from here until the target decides.
     async fn freeze(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let outcome = self.record_freeze(session).await?;
         let outcome = self.follow(SourceEvent::CaughtUp, outcome).await;
@@ -356,8 +356,8 @@ impl Driver {
         Ok(())
     }
 
-    /// Nobody waits until the freeze is on record. What is written meanwhile goes to the target at
-    /// once: all that is left then is what writers wait for.
+    /// Persists the freeze. Writes continue meanwhile and are streamed immediately, to minimize
+    /// what remains to be sent during the pause.
     async fn record_freeze(&self, session: &mut Session) -> Result<SourceOutcome, ChangeError> {
         let store = &self.context.store;
         let mut recording = std::pin::pin!(self.record(SourceEvent::CaughtUp));
@@ -388,7 +388,7 @@ impl Driver {
     async fn tick(&mut self, session: &mut Session) -> anyhow::Result<()> {
         let limits = self.context.limits;
         if session.heard_at.elapsed() > limits.silence_limit {
-            return Err(anyhow!("the target was not heard from"));
+            return Err(anyhow!("the target stopped responding"));
         }
         if session.stream.is_none() {
             return Ok(());
@@ -409,7 +409,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn captured_writes_gather_until_they_are_many_or_old() {
+    fn captured_writes_are_batched_by_size_or_age() {
         let soon = GATHERED_FOR.saturating_sub(Duration::from_nanos(1));
         assert!(!have_gathered(GATHERED_BYTES - 1, soon));
         assert!(have_gathered(GATHERED_BYTES, Duration::ZERO));

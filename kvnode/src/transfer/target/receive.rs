@@ -1,5 +1,4 @@
-//! Shell. The receiving of one stream: records are applied in batches, and confirmed once they are
-//! on disk.
+//! Shell. Receives one stream: applies records in batches and confirms them once they are durable.
 
 use std::time::Duration;
 
@@ -17,44 +16,44 @@ use super::Driver;
 use crate::store_work;
 use crate::transfer::wire::{End, Received, ToSource, ToTarget};
 
-/// Applied at once, at most one frame more.
+/// Buffered bytes at which records are applied. A batch may exceed this by one frame.
 const APPLY_BYTES: usize = 1 << 20;
-/// A stream that has all of the scan is confirmed when it pauses for this long, as writers may
-/// wait soon ...
+/// After the scan, a freeze is imminent, so data is confirmed once the stream idles this long.
 const IDLE: Duration = Duration::from_millis(1);
-/// ... and this often when it goes on.
+/// After the scan, the interval between confirmations of a busy stream.
 const CONFIRM_EVERY: Duration = Duration::from_millis(20);
-/// Before, a confirmation only has to make room for more: after so many bytes ...
+/// During the scan, confirmations only have to reopen the window, so one is sent per this many
+/// bytes.
 const CONFIRM_BYTES: u64 = 2 << 20;
-/// ... or after this long, so that a new connection has little to repeat.
+/// During the scan, the longest interval between confirmations. Limits resending after a reconnect.
 const CONFIRM_AFTER: Duration = Duration::from_millis(100);
 
-/// A connection of the source, and what came on it.
+/// A connection from the source, with the data received on it.
 pub(super) struct Connection {
     pub(super) link: Link,
-    /// What the source says that it has sent all of.
+    /// The source's latest watermark.
     pub(super) claimed: Cursor,
-    /// Where its scan ends.
+    /// The last point of the scan.
     last: Option<Point>,
     records: Vec<(RecordKey, Bytes)>,
     n_bytes: usize,
     received_bytes: u64,
-    /// Of these, the ones that the last sync covers.
+    /// The part of `received_bytes` that the latest sync covers.
     synced_bytes: u64,
-    /// Something came that no sync covers, not even one that is under way.
+    /// Whether data has arrived since the latest sync started.
     is_unconfirmed: bool,
     pub(super) syncing: Option<Syncing>,
     heard_at: Instant,
     confirmed_at: Instant,
 }
 
-/// A sync of the store, and what it covers. More is received and applied meanwhile.
+/// A sync in progress. More data is received and applied while it runs.
 pub(super) struct Syncing {
     sync: JoinHandle<anyhow::Result<()>>,
     covers: Confirmation,
 }
 
-/// What a source is told.
+/// The progress to report to the source.
 #[derive(Clone, Copy)]
 pub(super) struct Confirmation {
     received: Received,
@@ -79,7 +78,7 @@ impl Connection {
         }
     }
 
-    /// When to confirm what came.
+    /// Returns when to start the next sync, or `None` if none is needed or one is running.
     pub(super) fn confirm_at(&self) -> Option<Instant> {
         let is_scanned = self.claimed.point >= self.last;
         let at = if is_scanned {
@@ -97,12 +96,12 @@ impl Connection {
     }
 }
 
-/// When to confirm so many bytes of a scan that goes on.
+/// Returns when to confirm `n_bytes` of unsynced data during the scan.
 fn confirm_scan_at(n_bytes: u64, confirmed_at: Instant) -> Instant {
     if n_bytes >= CONFIRM_BYTES { confirmed_at } else { confirmed_at + CONFIRM_AFTER }
 }
 
-/// Waits for the sync that is under way, for ever if none is. May be dropped at any time.
+/// Waits for the sync in progress, or forever if there is none. Cancel safe.
 pub(super) async fn synced(syncing: &mut Option<Syncing>) -> anyhow::Result<Confirmation> {
     let Some(Syncing { sync, covers }) = syncing else { return std::future::pending().await };
     let (synced, covers) = (sync.await, *covers);
@@ -112,7 +111,7 @@ pub(super) async fn synced(syncing: &mut Option<Syncing>) -> anyhow::Result<Conf
 }
 
 impl Driver {
-    /// One frame of the source.
+    /// Handles one frame from the source.
     pub(super) async fn take(&mut self, frame: Result<Bytes, LinkError>) -> anyhow::Result<()> {
         let frame = frame?;
         let n_bytes = (LENGTH_BYTES + frame.len()) as u64;
@@ -120,7 +119,7 @@ impl Driver {
         connection.heard_at = Instant::now();
         let is_receiving = self.state == TargetState::Receiving;
         let event = match ToTarget::decode(frame).map_err(LinkError::from)? {
-            ToTarget::Token(_) | ToTarget::Hello(_) => bail!("a second greeting"),
+            ToTarget::Token(_) | ToTarget::Hello(_) => bail!("unexpected second handshake"),
             ToTarget::Chunk(records) => {
                 connection.received_bytes += n_bytes;
                 if is_receiving {
@@ -153,9 +152,9 @@ impl Driver {
         let Some(connection) = &mut self.connection else { return Ok(()) };
         for (key, record) in &records {
             let is_inside = self.terms.ranges.contains(key.point());
-            ensure!(is_inside, "a record lies outside of the ranges");
-            // It would never be found again.
-            ensure!(key.database().is_some(), "a record does not lie at the point of its key");
+            ensure!(is_inside, "a record is outside the handoff's ranges");
+            // Lookups would never find such a record.
+            ensure!(key.database().is_some(), "a record's point does not match its key");
             connection.n_bytes += key.as_bytes().len() + record.len();
         }
         connection.is_unconfirmed = true;
@@ -163,7 +162,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Applies what has become much, and confirms what has become old.
+    /// Starts a sync if a confirmation is due, or applies the buffered records if there are enough.
     async fn work_off(&mut self) -> anyhow::Result<()> {
         let Some(connection) = &self.connection else { return Ok(()) };
         if connection.confirm_at().is_some_and(|at| at <= Instant::now()) {
@@ -175,7 +174,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Applies what came, with the note of how far that is, in one commit.
+    /// Applies the buffered records, committing the progress note atomically with them.
     async fn apply(&mut self) -> anyhow::Result<()> {
         let Some(connection) = &mut self.connection else { return Ok(()) };
         let (records, cursor) = (std::mem::take(&mut connection.records), connection.claimed);
@@ -185,7 +184,7 @@ impl Driver {
         }
         ensure!(
             !self.context.store.is_disk_full(),
-            "the disk is full but for the reserve; free some space or enlarge the volume"
+            "only the disk reserve is left; free some space or enlarge the volume"
         );
         let (store, name, before) = (self.context.store.clone(), self.note_name(), self.received);
         let work = store_work::run(move || {
@@ -206,7 +205,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Begins to bring to disk what came.
+    /// Applies the buffered records and starts syncing them.
     pub(super) async fn begin_sync(&mut self) -> anyhow::Result<()> {
         self.apply().await?;
         let Some(connection) = &mut self.connection else { return Ok(()) };
@@ -219,7 +218,7 @@ impl Driver {
         Ok(())
     }
 
-    /// Tells the source what is on disk now.
+    /// Confirms a completed sync to the source.
     pub(super) async fn confirm(
         &mut self,
         synced: anyhow::Result<Confirmation>,
@@ -235,15 +234,15 @@ impl Driver {
         Ok(())
     }
 
-    /// The stream is complete: decide. The durable record brings the applied records to disk with
-    /// it, as it is stamped in the same store.
+    /// Handles END by making the decision. The decision is written to the same store as the
+    /// records, so persisting it also makes them durable.
     async fn end(&mut self, end: End) -> anyhow::Result<()> {
         if self.state == TargetState::Receiving {
             self.apply().await?;
             let last = self.terms.ranges.last_point();
             let reached =
                 last.is_some_and(|last| self.received.cursor.reaches(last, end.watermark));
-            ensure!(reached, "END came before what it ends");
+            ensure!(reached, "END arrived before the stream was complete");
         }
         let moved = self.received.moved;
         let facts = TargetFacts { version_clock: end.version_clock, moved };
@@ -253,7 +252,7 @@ impl Driver {
             self.context.metrics.keys_received.inc_by(moved.keys);
             self.context.metrics.bytes_received.inc_by(moved.bytes);
         }
-        tracing::debug!(id = %self.id, attempt = end.attempt, "handoff: the stream is complete");
+        tracing::debug!(id = %self.id, attempt = end.attempt, "handoff stream complete");
         Ok(())
     }
 }
@@ -263,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_scan_that_goes_on_is_confirmed_when_much_came_or_after_a_while() {
+    fn running_scan_is_confirmed_by_size_or_age() {
         let before = Instant::now();
         assert_eq!(confirm_scan_at(CONFIRM_BYTES, before), before);
         assert_eq!(confirm_scan_at(CONFIRM_BYTES - 1, before), before + CONFIRM_AFTER);

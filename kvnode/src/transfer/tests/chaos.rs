@@ -1,5 +1,5 @@
-//! Random handoffs, cancels and ends of nodes under writes. Nothing that was acknowledged is lost,
-//! and in the end every key is in one place.
+//! Random handoffs, cancellations and crashes under write load. No acknowledged write may be lost,
+//! and every key must end up on exactly one shard.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -41,7 +41,7 @@ impl Chaos {
         let highest = NAMES.map(|name| self.cluster.state(name).highest_epoch);
         let (id, epoch) = (HandoffId(OsRng.next_u128()), highest.iter().max().unwrap() + 1);
         if self.cluster.receive(target, id, terms(giver.server, &ranges, epoch)).is_ok() {
-            // Refused where some of it is on its way already; then the target is left behind.
+            // Rejected if some of the ranges are already moving, which orphans the target.
             let _ = self.cluster.give(source, id, terms(receiver.server, &ranges, epoch));
         }
     }
@@ -54,7 +54,7 @@ impl Chaos {
         }
     }
 
-    /// Ends what nobody will ever go on with, as a planner does, and waits for the rest.
+    /// Cancels orphaned targets, as the planner would, and waits for the other handoffs.
     fn settle(&self) {
         loop {
             let states = NAMES.map(|name| self.cluster.state(name));
@@ -79,7 +79,7 @@ fn survives(durability: Durability) {
     let cluster = Cluster::of(&NAMES, durability);
     let (client, stop) = (cluster.client(), AtomicBool::new(false));
     let dice = (0..N_STEPS * 4).map(|_| OsRng.next_u64()).collect();
-    println!("dice: {dice:?}");
+    println!("random values: {dice:?}");
     let mut chaos = Chaos { cluster, dice };
     let known = std::thread::scope(|scope| {
         let writer = scope.spawn(|| write("key", client, &stop));

@@ -1,4 +1,4 @@
-//! What a node says of its decisions is on disk when it says it.
+//! Checks that a shard reports only decisions that are already durable.
 
 use std::fs;
 
@@ -7,14 +7,13 @@ use store::Durability;
 
 use crate::tests::cluster::Cluster;
 
-/// How often a state is asked for while terms are being recorded.
 const ROUNDS: u64 = 50;
 
 #[test]
-fn a_state_shows_no_decision_that_is_not_durable() {
+fn state_reports_only_durable_decisions() {
     let cluster = Cluster::of(&["a"], Durability::Always);
     let incarnation = cluster.server("a").incarnation;
-    // Read without the format of the journal.
+    // Search the raw bytes, to stay independent of the WAL format.
     let term_on_disk = || {
         let journal = fs::read(cluster.dir("a").join("store/engine/0.jnl")).unwrap();
         let text = String::from_utf8_lossy(&journal).into_owned();
@@ -28,11 +27,11 @@ fn a_state_shows_no_decision_that_is_not_durable() {
                 client.change(at, &Request { term, incarnation, change: Change::Term }).await
             };
             let state = async { Ok((client.state(at).await?.term, term_on_disk())) };
-            // While the first is made durable, the second and the question come in together.
-            // The lower term is refused where it comes later.
+            // The second change and the state request arrive together while the first is being
+            // persisted. The lower term is rejected if it arrives later.
             tokio::join!(change(round * 10), change(round * 10 + 1), state).2
         });
         let (said, on_disk) = asked.unwrap();
-        assert!(said <= on_disk, "round {round}: said {said}, and {on_disk} is on disk");
+        assert!(said <= on_disk, "round {round}: reported {said}, but {on_disk} is on disk");
     }
 }

@@ -1,4 +1,4 @@
-//! Ranges move between whole nodes while clients write.
+//! Tests that move ranges between real shards while clients write.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -51,7 +51,7 @@ fn grows_and_shrinks(durability: Durability) {
         let name = format!("ringkv_handoff_pause_{name} ");
         metrics.lines().find_map(|line| line.strip_prefix(&name)).unwrap().parse().unwrap()
     };
-    assert_eq!(metric("seconds_count"), 3.0, "a gave to c, then to b and c");
+    assert_eq!(metric("seconds_count"), 3.0, "a handed off to c, then to b and c");
     let [median, longest] =
         ["0.5", "1"].map(|q| metric(&format!("quantile_seconds{{quantile=\"{q}\"}}")));
     assert!(0.0 < median && median <= longest && longest < 1.0, "{median} s, {longest} s");
@@ -66,7 +66,7 @@ fn a_ring_grows_and_shrinks_under_writes() {
 }
 
 #[test]
-fn exactly_what_changes_owner_moves_between_servers_with_the_same_token() {
+fn handoff_with_a_token_moves_exactly_the_reassigned_keys() {
     let token = Secret::new(b"t0ken").unwrap();
     let cluster = Cluster::guarded(&["a", "b"], Durability::EverySec, Some(token));
     fill(&mut cluster.client(), 1_000);
@@ -81,7 +81,7 @@ fn exactly_what_changes_owner_moves_between_servers_with_the_same_token() {
 }
 
 #[test]
-fn who_stays_deletes_later_and_who_leaves_at_once() {
+fn trimming_is_delayed_unless_the_shard_is_leaving() {
     let mut cluster = Cluster::of(&["a", "b"], Durability::EverySec);
     fill(&mut cluster.client(), 1_000);
     cluster.trim_delay = 100 * PATIENCE;
@@ -108,7 +108,7 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     hide_b();
     let id = cluster.hand_over("a", "b", &ranges);
     for n in 0..100 {
-        // Leaves tombstones, as a handoff is open.
+        // Deleting during a handoff leaves tombstones.
         let key = format!("key-{n}");
         client.del(&key);
         known.insert(key, vec![None]);
@@ -122,7 +122,7 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
     check_all(&mut client, &known);
     cluster.wait_until_clean(900);
 
-    // The target refuses by itself as well; the source learns it.
+    // The target can cancel too, and the source then drops the handoff.
     hide_b();
     let id = cluster.hand_over("a", "b", &ranges);
     cluster.cancel("b", id).unwrap();
@@ -132,18 +132,18 @@ fn a_cancelled_handoff_leaves_everything_at_the_source() {
 
     let id = cluster.hand_over("a", "b", &ranges);
     cluster.wait_until_quiet();
-    assert!(cluster.cancel("a", id).is_err(), "it is decided");
+    assert!(cluster.cancel("a", id).is_err(), "already decided");
     assert!(cluster.state("a").owned.is_empty());
     check_all(&mut client, &known);
     cluster.wait_until_clean(900);
 }
 
-/// Both sides end without warning, again and again, while ranges move.
+/// Crashes each side repeatedly while the ranges move.
 #[test]
-fn a_handoff_goes_on_after_either_side_ended() {
+fn handoff_resumes_after_either_side_crashes() {
     let mut cluster = Cluster::of(&["a", "b"], Durability::EverySec);
     let known = fill(&mut cluster.client(), 3_000);
-    // Slow enough to be caught in the middle.
+    // Slow enough for the crashes to interrupt the stream.
     cluster.max_bytes_per_second = Some(400_000);
     cluster.tell_peers();
     let ranges = cluster.state("a").owned.ranges();

@@ -1,4 +1,4 @@
-//! One real node against a peer of the test's making, to hold a handoff at any point.
+//! Tests of one real shard against a scripted peer, which can pause a handoff at any step.
 
 mod source;
 mod target;
@@ -20,7 +20,7 @@ fn stranger() -> Server {
     Server { name: "x".to_owned(), incarnation: Incarnation(0x99) }
 }
 
-/// What a node is told of a handoff between it and the test.
+/// Returns the terms of a handoff with the scripted peer.
 fn with_stranger(ranges: &RangeSet) -> Terms {
     terms(stranger(), ranges, EPOCH)
 }
@@ -37,11 +37,11 @@ impl Peer {
     }
 
     fn send(&mut self, frame: &Bytes) {
-        // The node may have ended the connection; that shows when it is read.
+        // If the shard has closed the connection, the next read shows it.
         let _ = self.stream.write_all(frame);
     }
 
-    /// The next frame, or `None` when the node has ended the connection.
+    /// Returns the next frame, or `None` if the shard has closed the connection.
     fn next(&mut self) -> Option<Bytes> {
         loop {
             if let Some(length) = frame_len(&self.buffer, MAX_FRAME_BYTES).unwrap()

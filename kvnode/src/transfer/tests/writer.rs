@@ -1,14 +1,14 @@
-//! A client that writes all the time, through every change and fault.
+//! A client that writes continuously during handoffs and faults, and checks what it reads.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::tests::client::{Client, text_of};
 
-/// What each key may hold: more than one value after a write whose outcome is unknown.
+/// The possible values of each key. There are several after a write with an unknown outcome.
 pub(super) type Known = BTreeMap<String, Vec<Option<String>>>;
 
-/// Overwrites, deletes and reads back its own keys until told to stop.
+/// Overwrites, deletes and reads back its own keys until `stop` is set.
 pub(super) fn write(name: &str, mut client: Client, stop: &AtomicBool) -> Known {
     let mut known = Known::new();
     for n in 0_u64.. {
@@ -34,7 +34,7 @@ pub(super) fn write(name: &str, mut client: Client, stop: &AtomicBool) -> Known 
     known
 }
 
-/// Reads every key, and tells how many there are.
+/// Checks every key and returns the number of live ones.
 pub(super) fn check_all(client: &mut Client, known: &Known) -> u64 {
     let mut n_live = 0;
     for (key, may_hold) in known {

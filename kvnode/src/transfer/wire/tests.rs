@@ -1,4 +1,4 @@
-//! The frames as they are on the wire, and what is not taken for one.
+//! Tests of the wire format's stability and of the rejection of malformed frames.
 
 use std::fmt::Write as _;
 
@@ -9,7 +9,7 @@ use ring::RingRange;
 
 use super::*;
 
-/// Every frame of version 1, as it was when it was released. Only ever add to it.
+/// The released encoding of every version 1 frame. Never change existing lines.
 const FIXTURE: &str = include_str!("../fixtures/wire-v1.txt");
 
 fn server(name: &str, incarnation: u128) -> Server {
@@ -72,7 +72,7 @@ fn line(name: &str, frame: &[u8]) -> String {
     line
 }
 
-/// The content of a whole frame, as a link gives it.
+/// Strips the length prefix, as a link does.
 fn content(frame: &Bytes) -> Bytes {
     let length = frame_len(frame, MAX_FRAME_BYTES).unwrap().unwrap();
     assert_eq!(length, frame.len() - 4);
@@ -80,7 +80,7 @@ fn content(frame: &Bytes) -> Bytes {
 }
 
 #[test]
-fn every_frame_is_as_it_was_released() {
+fn encoding_matches_the_released_fixture() {
     let mut lines = Vec::new();
     for (name, frame) in to_target() {
         let encoded = frame.encode();
@@ -108,7 +108,7 @@ fn a_frame_of_another_version_or_kind_is_refused() {
 }
 
 #[test]
-fn a_greeting_has_bounded_names_and_ranges() {
+fn hello_has_bounded_names_and_ranges() {
     let is_taken = |hello: ToTarget| ToTarget::decode(content(&hello.encode())).is_ok();
     let hello = |source: &str, target: &str, n| hello(source, target, n, Standing::Copying);
     let n_ranges = |n: usize| hello("kv-0", "kv-1", n as u128);
@@ -126,7 +126,7 @@ fn a_greeting_has_bounded_names_and_ranges() {
 }
 
 #[test]
-fn a_greeting_that_is_no_json_of_one_is_refused() {
+fn hello_with_invalid_json_is_refused() {
     for text in ["", "{}", "[]", "null", "{\"id\":1}", &"[".repeat(100_000)] {
         let frame = [&[WIRE_VERSION, HELLO], text.as_bytes()].concat();
         assert_eq!(ToTarget::decode(Bytes::from(frame)), Err(WireError::Malformed));
@@ -135,10 +135,10 @@ fn a_greeting_that_is_no_json_of_one_is_refused() {
 
 proptest! {
     #[test]
-    fn a_frame_that_is_cut_or_too_long_is_an_error(n in 0_usize..9, cut in 1_usize..30) {
+    fn truncated_or_overlong_frame_is_an_error(n in 0_usize..9, cut in 1_usize..30) {
         let (name, frame) = &to_target()[n];
         let frame = content(&frame.encode());
-        // A chunk that ends after a record is a chunk.
+        // A chunk truncated at a record boundary is still valid.
         let cut = if *name == "chunk" { 1 + cut % 7 } else { cut.min(frame.len()) };
         prop_assert!(ToTarget::decode(frame.slice(..frame.len() - cut)).is_err());
         let longer = Bytes::from([&frame[..], &b"x"[..]].concat());

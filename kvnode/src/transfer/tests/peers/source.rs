@@ -1,4 +1,4 @@
-//! A real source against a target of the test's making.
+//! Tests of a real source against a scripted target.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -13,19 +13,18 @@ use crate::tests::cluster::{CLUSTER, Cluster};
 use crate::transfer::HandoffLimits;
 use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};
 
-/// The test as target.
 struct FakeTarget {
     listener: TcpListener,
     received: BTreeMap<Vec<u8>, u64>,
 }
 
-/// A session of it.
+/// One connection to the scripted target.
 struct TargetSession {
     peer: Peer,
     hello: Hello,
     claimed: Cursor,
     n_bytes: u64,
-    /// Whether it answers heartbeats; else the source does not freeze.
+    /// Whether to confirm heartbeats. Without confirmations the source does not freeze.
     confirms: bool,
 }
 
@@ -42,12 +41,12 @@ impl FakeTarget {
         cluster.tell_peers_but(|peers| drop(peers.insert("x".to_owned(), address)));
     }
 
-    /// The next connection of the source, with its greeting.
+    /// Accepts the source's next connection and reads its hello frame.
     fn accept(&self) -> TargetSession {
         loop {
             let (stream, _) = self.listener.accept().unwrap();
             let mut peer = Peer::new(stream);
-            // A node that was ended may have connected just before.
+            // A shard may have connected just before it crashed.
             let Some(frame) = peer.next() else { continue };
             let ToTarget::Hello(hello) = ToTarget::decode(frame).unwrap() else { panic!() };
             return TargetSession {
@@ -60,8 +59,8 @@ impl FakeTarget {
         }
     }
 
-    /// Takes the stream until `ends` says so; confirms as asked. The last frame, or `None` where
-    /// the source ended it.
+    /// Receives frames until `ends` returns true, confirming heartbeats if enabled. Returns the
+    /// last frame, or `None` if the source closed the connection.
     fn take(
         &mut self,
         session: &mut TargetSession,
@@ -109,7 +108,7 @@ impl TargetSession {
 
     fn settle(&mut self) {
         loop {
-            let frame = self.peer.next().expect("the source says that it has given");
+            let frame = self.peer.next().expect("expected a GIVEN frame");
             if ToTarget::decode(frame).unwrap() == ToTarget::Given {
                 return self.say(&ToSource::Settled);
             }
@@ -117,12 +116,12 @@ impl TargetSession {
     }
 }
 
-/// A node with keys that gives everything to the test.
+/// Starts a shard with `n_keys` keys that hands off all its ranges to the scripted target.
 fn giving(n_keys: usize) -> (Cluster, FakeTarget) {
     giving_values(n_keys, "", Durability::EverySec)
 }
 
-/// More than may be unconfirmed at a freeze.
+/// Like [`giving`], with more data than may be unconfirmed at a freeze.
 fn giving_much() -> (Cluster, FakeTarget) {
     giving_values(500, &"x".repeat(1_000), Durability::EverySec)
 }
@@ -142,7 +141,7 @@ fn wait_for_phase(cluster: &Cluster, phase: Phase) {
     cluster.wait_for("a", |state| state.handoffs.iter().any(|one| one.phase == phase));
 }
 
-/// Brings the source to FROZEN with END sent and not answered, then ends it and starts it again.
+/// Drives the source to FROZEN with an unanswered END, then crashes and restarts it.
 fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
     let (mut cluster, mut target) = giving(n_keys);
     let mut session = target.accept();
@@ -162,7 +161,7 @@ fn frozen_and_restarted(n_keys: usize) -> (Cluster, FakeTarget) {
 }
 
 #[test]
-fn a_frozen_source_that_restarts_learns_that_it_gave() {
+fn restarted_frozen_source_completes_on_yes() {
     let (cluster, target) = frozen_and_restarted(50);
     let mut session = target.accept();
     assert_eq!(session.hello.standing, Standing::Frozen);
@@ -176,7 +175,7 @@ fn a_frozen_source_that_restarts_learns_that_it_gave() {
 }
 
 #[test]
-fn a_frozen_source_that_restarts_serves_again_when_it_is_refused() {
+fn restarted_frozen_source_serves_again_on_no() {
     let (cluster, target) = frozen_and_restarted(50);
     let mut session = target.accept();
     session.say(&ToSource::No);
@@ -190,7 +189,7 @@ fn a_frozen_source_that_restarts_serves_again_when_it_is_refused() {
 }
 
 #[test]
-fn a_frozen_source_that_restarts_sends_the_rest_again() {
+fn restarted_frozen_source_resends_on_not_yet() {
     let (cluster, mut target) = frozen_and_restarted(50);
     target.received.clear();
     let mut session = target.accept();
@@ -203,7 +202,7 @@ fn a_frozen_source_that_restarts_sends_the_rest_again() {
     cluster.wait_until_clean(0);
 }
 
-/// Breaks the connection, and ends the source; it has to say it all the same.
+/// Crashes the source and checks that it still reports its final state to the target.
 fn is_told_until_it_is_recorded(mut cluster: Cluster, target: &FakeTarget, standing: Standing) {
     cluster.restart("a");
     target.tell_where(&cluster);
@@ -218,7 +217,7 @@ fn is_told_until_it_is_recorded(mut cluster: Cluster, target: &FakeTarget, stand
 }
 
 #[test]
-fn what_gave_or_dropped_tells_the_target_until_it_is_recorded() {
+fn source_repeats_its_final_state_until_settled() {
     let (cluster, target) = frozen_and_restarted(5);
     let mut session = target.accept();
     session.say(&ToSource::Yes(Moved::default()));
@@ -233,14 +232,14 @@ fn what_gave_or_dropped_tells_the_target_until_it_is_recorded() {
 }
 
 #[test]
-fn a_resumed_stream_begins_where_the_target_is() {
+fn stream_resumes_from_the_target_cursor() {
     let (cluster, mut target) = giving_much();
     let mut session = target.accept();
     session.confirms = false;
     session.say(&ToSource::NotYet(Cursor::default()));
     target.take(&mut session, |_, claimed| claimed.point == Some(Point::MAX)).unwrap();
     let had = session.claimed;
-    // The connection breaks; then something changes at points that were passed.
+    // Break the connection, then write to points that the scan has already passed.
     drop(session);
     let mut client = cluster.client();
     client.set("key-1", "newer");
@@ -263,7 +262,7 @@ fn a_resumed_stream_begins_where_the_target_is() {
     cluster.wait_until_clean(499);
 }
 
-/// A source that is frozen and asks the target to decide.
+/// Drives the source until it is frozen and has asked the target to decide.
 fn asking(cancels: bool) -> (Cluster, TargetSession) {
     let (cluster, mut target) = giving(5);
     let mut session = target.accept();
@@ -279,7 +278,7 @@ fn asking(cancels: bool) -> (Cluster, TargetSession) {
 }
 
 #[test]
-fn a_source_drops_by_itself_only_before_it_is_frozen() {
+fn cancelled_frozen_source_waits_for_the_target() {
     let (cluster, mut session) = asking(true);
     session.say(&ToSource::No);
     cluster.wait_until_quiet();
@@ -303,7 +302,7 @@ fn a_stopping_source_does_not_freeze() {
     session.say(&ToSource::NotYet(Cursor::default()));
     target.take(&mut session, |frame, _| matches!(frame, ToTarget::Chunk(_))).unwrap();
     cluster.stop("a");
-    // Nothing was confirmed, so it could not freeze before.
+    // Nothing was confirmed, so the source could not have frozen earlier.
     let asked = target.take(&mut session, |frame, _| matches!(frame, ToTarget::End(_)));
     assert_eq!(asked, None);
     cluster.start("a");
@@ -311,7 +310,7 @@ fn a_stopping_source_does_not_freeze() {
 }
 
 #[test]
-fn a_scan_goes_on_beside_more_writes_than_a_target_takes() {
+fn heavy_writes_do_not_starve_the_scan() {
     let window = HandoffLimits::USUAL.window_bytes;
     let much = "x".repeat(1_000_000);
     let (cluster, mut target) = giving_values(18, &much, Durability::Always);
@@ -325,7 +324,7 @@ fn a_scan_goes_on_beside_more_writes_than_a_target_takes() {
     let mut client = cluster.client();
     for _ in 0..12 {
         client.set("often", &much);
-        // Still there, without having anything on disk.
+        // Keep the connection alive without confirming any data.
         let (cursor, moved) = (Cursor::default(), Moved::default());
         session.say(&ToSource::Confirm { cursor, received_bytes: 0, moved });
     }
@@ -334,6 +333,6 @@ fn a_scan_goes_on_beside_more_writes_than_a_target_takes() {
     while session.n_bytes < window * 3 / 2 {
         target.take(&mut session, is_chunk).unwrap();
     }
-    assert!(target.received.contains_key(&b"often"[..]), "writes go on as well");
-    assert!(target.received.len() > scanned + 1, "of the scan came nothing");
+    assert!(target.received.contains_key(&b"often"[..]), "captured writes were starved");
+    assert!(target.received.len() > scanned + 1, "the scan was starved");
 }

@@ -1,4 +1,4 @@
-//! A real target against a source of the test's making.
+//! Tests of a real target against a scripted source.
 
 use std::net::TcpStream;
 
@@ -12,7 +12,6 @@ use super::{EPOCH, ID, Peer, stranger, with_stranger};
 use crate::tests::cluster::{CLUSTER, Cluster, terms};
 use crate::transfer::wire::{End, Hello, Standing, ToSource, ToTarget};
 
-/// The test as source.
 struct FakeSource(Peer);
 
 fn hello(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> Hello {
@@ -28,7 +27,7 @@ fn hello(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> Hello {
 }
 
 impl FakeSource {
-    /// The first answer to these frames on a new connection.
+    /// Sends the frames on a new connection and returns the first reply.
     fn connect(cluster: &Cluster, frames: &[ToTarget]) -> (Self, Option<ToSource>) {
         let stream = TcpStream::connect(&cluster.nodes["b"].addresses.peer).unwrap();
         let mut source = Self(Peer::new(stream));
@@ -37,7 +36,7 @@ impl FakeSource {
         (source, answer)
     }
 
-    /// The answer to the greeting; a target that has just started may ask to come again.
+    /// Performs the handshake, retrying because a target that has just started may reject it.
     fn greet(cluster: &Cluster, ranges: &RangeSet, standing: Standing) -> (Self, ToSource) {
         loop {
             let hello = ToTarget::Hello(Box::new(hello(cluster, ranges, standing)));
@@ -58,7 +57,7 @@ impl FakeSource {
 
     fn wait_for(&mut self, fits: impl Fn(&ToSource) -> bool) {
         loop {
-            let answer = self.answer().expect("the target goes on");
+            let answer = self.answer().expect("the target closed the connection");
             assert!(!matches!(answer, ToSource::Failed(_)), "{answer:?}");
             if fits(&answer) {
                 return;
@@ -82,8 +81,7 @@ fn record(key: &str, version: u64, value: Option<&str>) -> (RecordKey, Bytes) {
     (RecordKey::new(key.as_bytes()), record.encode())
 }
 
-/// A node that owns nothing and is to receive the lower half of the ring, from a server that only
-/// the test knows.
+/// Starts an empty shard that expects the lower half of the ring from the scripted source.
 fn receiving() -> (Cluster, RangeSet) {
     let mut cluster = Cluster::of(&["a"], Durability::EverySec);
     cluster.start("b");
@@ -109,7 +107,7 @@ fn whole(ranges: &RangeSet, watermark: u64) -> Cursor {
 }
 
 #[test]
-fn a_target_goes_on_from_what_it_confirmed_and_decides_once() {
+fn target_resumes_from_its_confirmed_cursor_and_decides_once() {
     let (mut cluster, ranges) = receiving();
     let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Copying);
     assert_eq!(answer, ToSource::NotYet(Cursor::default()));
@@ -126,7 +124,7 @@ fn a_target_goes_on_from_what_it_confirmed_and_decides_once() {
             break;
         }
     }
-    // Not confirmed, so it may be lost; sent again it counts once.
+    // This unconfirmed record may be lost. When resent, it must count only once.
     let newer = record(&names[0], 20, Some("newer"));
     source.say(&ToTarget::Chunk(vec![newer.clone()]));
     cluster.restart("b");
@@ -145,7 +143,7 @@ fn a_target_goes_on_from_what_it_confirmed_and_decides_once() {
     };
     check(&cluster);
 
-    // Late: it was decided.
+    // A record that arrives after the decision must be ignored.
     source.say(&ToTarget::Chunk(vec![record(&names[2], 1 << 61, Some("late"))]));
     cluster.restart("b");
     let (mut source, answer) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
@@ -161,7 +159,7 @@ fn a_target_goes_on_from_what_it_confirmed_and_decides_once() {
 }
 
 #[test]
-fn a_target_that_is_asked_too_early_refuses_for_ever() {
+fn early_decision_request_is_refused_permanently() {
     let (cluster, ranges) = receiving();
     let (mut source, _) = FakeSource::greet(&cluster, &ranges, Standing::Frozen);
     let key = keys(&ranges).next().unwrap();
@@ -179,7 +177,7 @@ fn a_target_that_is_asked_too_early_refuses_for_ever() {
 }
 
 #[test]
-fn a_handoff_that_was_never_heard_of_is_refused_first() {
+fn unknown_handoff_is_refused_durably() {
     let mut cluster = Cluster::of(&["a"], Durability::EverySec);
     cluster.start("b");
     let ranges = lower_half();
@@ -194,7 +192,7 @@ fn a_handoff_that_was_never_heard_of_is_refused_first() {
 }
 
 #[test]
-fn what_breaks_the_protocol_is_not_taken() {
+fn protocol_violations_are_rejected() {
     let (cluster, ranges) = receiving();
     let (inside, outside) = (keys(&ranges).next(), keys(&ranges.complement()).next());
     let (inside, outside) = (inside.unwrap(), outside.unwrap());
@@ -242,7 +240,7 @@ fn a_stopping_target_decides_first() {
 }
 
 #[test]
-fn a_stranger_is_refused_with_the_reason() {
+fn invalid_handshake_is_rejected_with_a_reason() {
     let token = |text: &[u8]| Secret::new(text).unwrap();
     let cluster = Cluster::guarded(&["b"], Durability::EverySec, Some(token(b"t0ken")));
     let own = hello(&cluster, &lower_half(), Standing::Frozen);
@@ -255,7 +253,7 @@ fn a_stranger_is_refused_with_the_reason() {
     assert!(ask(&[hello(&own)]).contains("--token-file"));
     assert!(ask(&[ToTarget::Token(token(b"other")), hello(&own)]).contains("--token-file"));
     let with_token = |hello| ask(&[ToTarget::Token(token(b"t0ken")), hello]);
-    assert_eq!(with_token(hello(&own)), "No", "it was never asked to receive");
-    assert_eq!(with_token(ToTarget::Given), "a greeting comes first");
+    assert_eq!(with_token(hello(&own)), "No", "the handoff is unknown to the target");
+    assert_eq!(with_token(ToTarget::Given), "expected a hello frame");
     assert!(with_token(hello(&Hello { target: other_volume, ..own })).contains("this is b"));
 }
