@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask peers`: ringkv beside programs that do the like, in one run, with what it
-//! misses of its goals.
+//! Shell. `cargo xtask peers`: benchmarks ringkv against similar systems in one run, and lists the
+//! performance goals that it misses.
 
 mod cell;
 mod copies;
@@ -32,7 +32,7 @@ use copies::cost::Cost;
 use moving::results::Moves;
 use results::Row;
 
-/// Programs, and the packages of Debian that have them.
+/// Required programs, each with the Debian package that provides it.
 const PROGRAMS: [(&str, &str); 5] = [
     ("nutcracker", "nutcracker"),
     ("redis-server", "redis-server"),
@@ -40,59 +40,59 @@ const PROGRAMS: [(&str, &str); 5] = [
     ("redis-cli", "redis-tools"),
     ("setpriv", "util-linux"),
 ];
-/// Prints under what conditions the figures come about; the argument is ringkv.
+/// Shell script that prints the hardware, system load and versions. `$0` is the ringkv binary.
 const CONDITIONS: &str = "nproc; grep -m 1 'model name' /proc/cpuinfo; cat /proc/loadavg; \
     redis-server --version; nutcracker --version 2>&1 | head -n 1; \"$0\" --version";
 const TOLD_WITHIN: Duration = Duration::from_secs(10);
 
-/// ringkv beside programs that do the like, on this machine, in one run.
+/// Benchmark ringkv against similar systems on this machine.
 ///
-/// Absolute figures move from machine to machine: the ratios count. All sides are up all the time
-/// and take turns. Goals that are missed are listed at the end; that is no failure.
+/// Absolute numbers vary between machines, so compare the ratios. All systems stay up and are
+/// measured in turn. Missed goals are listed at the end, but do not fail the command.
 ///
-/// It needs Debian's nutcracker, redis-server, redis-tools and util-linux; `copies` needs
-/// etcd-server too.
+/// Requires the Debian packages nutcracker, redis-server, redis-tools and util-linux; `copies` also
+/// requires etcd-server.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask peers", no_binary_name = true)]
 struct Options {
     #[command(subcommand)]
     comparison: Comparison,
-    /// Keys that are there, and are chosen from [default: 1000000; for copies 100000]
+    /// Number of keys to preload and access [default: 1000000; for copies 100000]
     #[arg(long, value_name = "N", global = true)]
     keys: Option<NonZeroU64>,
-    /// The disk takes N writes a second from everybody, as a volume in a cloud does; needs root and
-    /// cgroup v1
+    /// Throttle the disk to N writes per second for all processes, like a cloud volume; requires
+    /// root and cgroup v1
     #[arg(long, value_name = "N", global = true)]
     disk_writes: Option<NonZeroU32>,
-    /// ringkv [default: built as it is shipped]
+    /// The ringkv binary [default: make a release build]
     #[arg(long, value_name = "FILE", global = true)]
     program: Option<PathBuf>,
-    /// Install no system package
+    /// Do not install system packages
     #[arg(long, global = true)]
     no_install: bool,
 }
 
 #[derive(Debug, Subcommand)]
 enum Comparison {
-    /// The whole path: ringkv with 5 servers, nutcracker before 5 redis-servers, and one
-    /// redis-server with nothing before it; all cells take three quarters of an hour
+    /// End to end: ringkv with 5 shards, nutcracker with 5 redis-servers, and a single redis-server
+    /// without a proxy; a full run takes about 45 minutes
     Path(path::WholePath),
-    /// What is in front alone: ringkv's router and nutcracker before the same redis-servers, which
-    /// keep nothing on disk, and one of these with nothing before it
+    /// Proxy only: ringkv's router and nutcracker in front of the same in-memory redis-servers, and
+    /// one of those servers without a proxy
     Router(router::RouterAlone),
-    /// Three copies: ringkv with --copies 3, ringkv with one copy, three etcds, and Redis with two
-    /// replicas of each master; takes about three minutes
+    /// Replication: ringkv with --copies 3, unreplicated ringkv, a three-member etcd, and Redis
+    /// with two replicas per master; takes about three minutes
     Copies(copies::ThreeCopies),
-    /// From 3 servers to 4: `ringkv scale 4`, and `redis-cli --cluster reshard` to an empty master
+    /// Rebalancing from 3 shards to 4: `ringkv scale 4` against `redis-cli --cluster reshard`
     Moving(moving::Moving),
 }
 
-/// What every comparison is given.
+/// Settings shared by all comparisons.
 #[derive(Clone, Copy)]
 pub(crate) struct Setup<'a> {
-    /// ringkv.
+    /// The ringkv binary.
     program: &'a Path,
-    /// For all data.
+    /// Parent of all data directories.
     directory: &'a Path,
     keys: u64,
 }
@@ -114,20 +114,20 @@ impl Setup<'_> {
     }
 }
 
-/// What has been found so far.
+/// The results collected so far.
 #[derive(Default)]
 pub(crate) struct Findings {
     rows: Vec<Row>,
     moves: Vec<Moves>,
     costs: Vec<Cost>,
-    /// What could not be measured.
+    /// Errors of the measurements that failed.
     failures: Vec<String>,
 }
 
-/// Compares, prints tables, and fails where something could not be measured.
+/// Runs the comparison selected by the arguments and prints its result tables.
 ///
 /// # Errors
-/// Something could not be measured.
+/// Fails if setup or any measurement fails. A missed goal is not an error.
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(words);
     packages::provide(&PROGRAMS, !options.no_install)?;
@@ -156,7 +156,7 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     findings.print();
     result?;
     let failures = findings.failures.join("\n");
-    ensure!(failures.is_empty(), "could not be measured:\n{failures}");
+    ensure!(failures.is_empty(), "failed measurements:\n{failures}");
     Ok(())
 }
 
@@ -165,7 +165,7 @@ impl Findings {
         let Self { rows, moves, costs, .. } = self;
         if !rows.is_empty() {
             println!("\n{}", results::table(rows));
-            println!("sides without load used of a processor: {}", results::idle_share(rows));
+            println!("CPU cores used by the idle sides: {}", results::idle_share(rows));
         }
         if !costs.is_empty() {
             println!("\n{}", copies::cost::table(costs));
@@ -174,12 +174,12 @@ impl Findings {
             println!("\n{}", moving::results::table(moves));
         }
         for row in rows.iter().flat_map(Row::held_back) {
-            println!("the client had no time left, so that it may be what was measured: {row}");
+            println!("the client was CPU-bound and may have been the bottleneck: {row}");
         }
         let rows = rows.iter().flat_map(Row::goals);
         let goals: Vec<_> = rows.chain(moves.iter().flat_map(Moves::goals)).collect();
         let missed = missed(&goals);
-        println!("{} of {} goals are missed", missed.len(), goals.len());
+        println!("{} of {} goals missed", missed.len(), goals.len());
         missed.iter().for_each(|goal| println!("  {goal}"));
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask busy-move`: one server becomes two while half of all writes go to what
-//! moves. Does the move end, and how long are writes held up?
+//! Shell. `cargo xtask busy-move`: scales from one shard to two while half of all writes go to the
+//! moving ranges. Checks that the rebalance finishes and measures how long writes are paused.
 
 use std::fs;
 use std::path::PathBuf;
@@ -17,40 +17,40 @@ use crate::goals::{Figure, Goal, table};
 use crate::local_cluster::LocalCluster;
 use crate::processes::{Process, data_directory};
 
-/// Of all keys, the share that moves from one server to two.
+/// Fraction of the keys that moves when one shard becomes two.
 const MOVING_SHARE: f64 = 0.5;
-/// Writes a second to what moves that it has to bear.
+/// Writes per second to the moving ranges that a rebalance must sustain.
 const MIN_WRITES: f64 = 30_000.0;
-/// How long there are writes before the move.
+/// How long the load runs before the rebalance starts.
 const BEFORE: Duration = Duration::from_secs(3);
-/// What the load may take longer than it was told: its connections, and its last answers.
+/// Extra time for the load generator to connect and to receive its last replies.
 const LATE: Duration = Duration::from_secs(60);
 
-/// One server becomes two while half of all writes go to what moves.
+/// Scale from one shard to two while half of all writes go to the moving ranges.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask busy-move", no_binary_name = true)]
 struct Options {
-    /// Writes a second, of which half go to ranges that move
+    /// Writes per second, half of which go to moving ranges
     #[arg(long, value_name = "N", default_value_t = 61_000)]
     rate: u64,
-    /// Keys, half of which move
+    /// Number of keys, half of which move
     #[arg(long, value_name = "N", default_value_t = 500_000)]
     keys: u64,
-    /// Bytes of a value
+    /// Value size in bytes
     #[arg(long, value_name = "N", default_value_t = 256)]
     value: u64,
-    /// How long the writes go on; the move has to end before
+    /// Duration of the load; the rebalance must finish within it
     #[arg(long, value_name = "N", default_value_t = 60)]
     seconds: u64,
-    /// A ringkv that is built already
+    /// Use this ringkv binary instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
 
-/// Measures, and says which goals are missed.
+/// Runs the measurement and prints the results next to their goals.
 ///
 /// # Errors
-/// Something could not be measured.
+/// Fails if setup or the measurement fails. A missed goal is not an error.
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let Options { rate, keys, value, seconds, program } = Options::parse_from(words);
     let program = release::given_or_built(program.as_deref())?;
@@ -74,9 +74,9 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     let mut load = load("load", &more)?;
     sleep(BEFORE);
     let began = Instant::now();
-    cluster.scale(2).context("the move")?;
+    cluster.scale(2).context("the rebalance")?;
     let took = began.elapsed().as_secs_f64();
-    ensure!(load.is_running()?, "the writes ended before the move; give more --seconds");
+    ensure!(load.is_running()?, "the load finished before the rebalance; increase --seconds");
     load.wait_for_success(load_within)?;
 
     let timeline = fs::read_to_string(directory.join("load/timeline.csv"))?;
@@ -84,20 +84,20 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     let (last, pause) = cluster.status()?.rebalance()?;
     let (moving, [p99, longest]) = (per_second * MOVING_SHARE, MAX_PAUSE_MS);
     let figures = [
-        Figure::new("keys that have moved", last.keys_moved as f64, Goal::Open),
-        Figure::new("seconds, as whoever asks for it has to wait", took, Goal::Open),
-        Figure::new("writes a second meanwhile", per_second, Goal::Open),
-        Figure::new("of these to what moves", moving, Goal::AtLeast(MIN_WRITES)),
-        Figure::new("pause of writes, p99, ms", pause.p99_ms, Goal::AtMost(p99)),
-        Figure::new("longest pause of writes, ms", pause.max_ms, Goal::AtMost(longest)),
-        Figure::new("slowest write, waiting for its turn included, ms", max_ms, Goal::Open),
+        Figure::new("keys moved", last.keys_moved as f64, Goal::Open),
+        Figure::new("duration of the scale command, s", took, Goal::Open),
+        Figure::new("writes/s during the rebalance", per_second, Goal::Open),
+        Figure::new("writes/s to moving ranges", moving, Goal::AtLeast(MIN_WRITES)),
+        Figure::new("write pause, p99, ms", pause.p99_ms, Goal::AtMost(p99)),
+        Figure::new("write pause, max, ms", pause.max_ms, Goal::AtMost(longest)),
+        Figure::new("slowest write, including queueing, ms", max_ms, Goal::Open),
         Figure::new("errors", errors, Goal::AtMost(0.0)),
     ];
     println!("{}", table(&figures));
     Ok(())
 }
 
-/// What the load saw while handoffs were under way.
+/// Client statistics for the intervals in which handoffs were in progress.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Load {
     per_second: f64,
@@ -105,7 +105,7 @@ struct Load {
     errors: f64,
 }
 
-/// A row of a timeline of `ringkv bench --watch-rebalance`.
+/// A row of the timeline written by `ringkv bench --watch-rebalance`.
 #[derive(Deserialize)]
 struct Interval {
     throughput: f64,
@@ -118,7 +118,7 @@ fn load_during(timeline: &str) -> anyhow::Result<Load> {
     let mut rows = ReaderBuilder::new().comment(Some(b'#')).from_reader(timeline.as_bytes());
     let mut rows: Vec<Interval> = rows.deserialize().collect::<Result<_, _>>()?;
     rows.retain(|row| row.handoffs > 0.0);
-    ensure!(!rows.is_empty(), "no handoff was seen");
+    ensure!(!rows.is_empty(), "the timeline shows no handoff");
     Ok(Load {
         per_second: rows.iter().map(|row| row.throughput).sum::<f64>() / rows.len() as f64,
         max_ms: rows.iter().map(|row| row.max_us).fold(0.0, f64::max) / 1e3,

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask cost`: what ringkv needs that does nothing, holds many connections, or has
-//! much more data than cache; and how long it takes to start, with nothing and with much.
+//! Shell. `cargo xtask cost`: measures memory use when idle, with many connections, and with far
+//! more data than cache, as well as startup time with and without data.
 
 use std::num::{NonZeroU32, NonZeroU64};
 use std::path::{Path, PathBuf};
@@ -20,32 +20,32 @@ use crate::rounds::Spread;
 
 const VALUE_BYTES: u32 = 100;
 const STARTS: usize = 3;
-/// How long a cluster is left alone before its memory is looked at.
+/// Idle time before memory is sampled.
 const SETTLES: Duration = Duration::from_secs(3);
-/// How long a server that was killed may take until it answers.
+/// Timeout for a killed shard to serve again.
 const BACK_WITHIN: Duration = Duration::from_secs(60);
-/// Each server is looked at by itself.
+/// Runs separate processes, so that each can be measured individually.
 const APART: &str = "--apart --durability everysec";
 
-/// Memory of servers, routers and connections, and how long a start takes.
+/// Measure the memory use of shards, routers and connections, and startup time.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask cost", no_binary_name = true)]
 struct Options {
-    /// Keys of 100 bytes that one server has in the end
+    /// Number of keys, with 100-byte values, to load into one shard
     #[arg(long, value_name = "N", default_value = "5000000")]
     keys: NonZeroU64,
-    /// Idle connections of one router; its bound is the default
+    /// Number of idle connections to one router; the default is the router's limit
     #[arg(long, value_name = "N", default_value = "10000")]
     connections: NonZeroU32,
-    /// A ringkv that is built already
+    /// Use this ringkv binary instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
 
-/// Measures, and prints a table.
+/// Runs the measurements and prints a table.
 ///
 /// # Errors
-/// Something could not be measured.
+/// Fails if setup or a measurement fails. A missed goal is not an error.
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(words);
     let program = release::given_or_built(options.program.as_deref())?;
@@ -57,7 +57,7 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// From the command to the first answer, of new clusters.
+/// Measures the time from launching a new cluster to its first reply.
 fn start(program: &Path, directory: &Path) -> anyhow::Result<Figure> {
     let mut seconds = Vec::new();
     for n in 0..STARTS {
@@ -66,11 +66,11 @@ fn start(program: &Path, directory: &Path) -> anyhow::Result<Figure> {
         Connection::open(cluster.port)?.run("SET first answer")?;
         seconds.push(began.elapsed().as_secs_f64());
     }
-    let what = "start of 5 servers and a router, to the first SET, s";
+    let what = "startup of 5 shards and a router, until the first SET, s";
     Ok(Figure::new(what, Spread::of(seconds).median, Goal::AtMost(2.0)))
 }
 
-/// Memory of what has no data, and of idle connections.
+/// Measures the memory of an empty shard, a router, and an idle connection.
 fn idle(program: &Path, directory: &Path, connections: u32) -> anyhow::Result<[Figure; 3]> {
     let cluster = LocalCluster::start(program, directory, "idle", 5, APART)?;
     sleep(SETTLES);
@@ -91,15 +91,15 @@ fn idle(program: &Path, directory: &Path, connections: u32) -> anyhow::Result<[F
     for (n, connection) in open.iter_mut().enumerate() {
         connection.run("PING").with_context(|| format!("connection {n}, after idling"))?;
     }
-    let connection = format!("a connection of a router, of {connections} idle ones, KiB");
+    let connection = format!("memory per router connection, with {connections} idle, KiB");
     Ok([
-        Figure::new("a server without data, MiB", server, Goal::AtMost(32.0)),
-        Figure::new("a router, MiB", empty, Goal::AtMost(24.0)),
+        Figure::new("empty shard, MiB", server, Goal::AtMost(32.0)),
+        Figure::new("idle router, MiB", empty, Goal::AtMost(24.0)),
         Figure::new(connection, each, Goal::AtMost(64.0)),
     ])
 }
 
-/// One server with much more data than cache, and its start with that.
+/// Measures the memory and restart time of one shard with far more data than cache.
 fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 4]> {
     let start = || LocalCluster::start(program, directory, "data", 1, APART);
     let cluster = start()?;
@@ -112,7 +112,7 @@ fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 
     signal(server, Signal::KILL)?;
     wait_for_data(cluster.port, keys)?;
     let after_kill = began.elapsed().as_secs_f64();
-    // Keys lie by their hashes, so these are in about every block on disk.
+    // Keys are stored in hash order, so every tenth key touches nearly every block on disk.
     read(&owners, &(0..keys).step_by(10), VALUE_BYTES)?;
     let started_anew = memory_of(only(&cluster.servers())?)?.most_mib;
     drop(cluster);
@@ -123,22 +123,22 @@ fn data(program: &Path, directory: &Path, keys: u64) -> anyhow::Result<[Figure; 
     let mib = (keys * (KEY_BYTES + u64::from(VALUE_BYTES))) >> 20;
     let (goal, of) = (Goal::AtMost(10.0), format!("{keys} keys ({mib} MiB)"));
     Ok([
-        Figure::new(format!("a server at most, while {of} are written, MiB"), written, Goal::Open),
-        Figure::new("after a new start and reads all over them, MiB", started_anew, Goal::Open),
-        Figure::new(format!("a killed server with {of}, to its next answer, s"), after_kill, goal),
-        Figure::new(format!("start of a cluster with {of}, to its answer, s"), in_order, goal),
+        Figure::new(format!("peak shard memory while writing {of}, MiB"), written, Goal::Open),
+        Figure::new("peak after a restart and scattered reads, MiB", started_anew, Goal::Open),
+        Figure::new(format!("recovery of a killed shard with {of}, s"), after_kill, goal),
+        Figure::new(format!("startup of a cluster with {of}, s"), in_order, goal),
     ])
 }
 
-/// Asks until the last key has its value.
+/// Polls until the last key can be read.
 fn wait_for_data(port: u16, keys: u64) -> anyhow::Result<()> {
     let last = std::iter::once(keys - 1);
-    wait_until("the last key with its value", BACK_WITHIN, || {
+    wait_until("the last key to be readable", BACK_WITHIN, || {
         Ok(read(&Owners::of(&[port]), &last, VALUE_BYTES).is_ok())
     })
 }
 
 fn only(pids: &[u32]) -> anyhow::Result<u32> {
-    let [pid] = pids else { bail!("one process was to be there, not {}", pids.len()) };
+    let [pid] = pids else { bail!("expected one process, found {}", pids.len()) };
     Ok(*pid)
 }

@@ -1,5 +1,5 @@
-//! Shell. `cargo xtask figures`: every figure of the report that ringkv began with, measured anew,
-//! as tables and charts.
+//! Shell. `cargo xtask figures`: reproduces every figure of the project's original report as a CSV
+//! table and an SVG chart.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -16,35 +16,35 @@ use crate::processes::{Process, command, data_directory, output_of, wait_until};
 use crate::redis_client::protocol::Owners;
 use crate::redis_client::write_all;
 
-/// How many servers a cluster has where the number is not what is varied.
+/// Shard count for the figures that do not vary it.
 const SERVERS: usize = 5;
-/// Keys whose distribution is shown.
+/// Number of keys in the distribution figures.
 const KEYS: u64 = 10_000;
-/// What the report counted on its five stores, with as many keys.
+/// Keys per store in the original report, for the same total.
 const REPORTED: [u64; SERVERS] = [1_879, 2_357, 1_992, 1_883, 1_889];
-/// What the runs of `ringkv bench` have in common.
+/// Flags shared by the `ringkv bench` sweeps.
 const COMMON: &str = "--preload --keys 10000 --value-size 100 --repeat 5";
 const CALL_WITHIN: Duration = Duration::from_secs(1_800);
 const COUNTED_WITHIN: Duration = Duration::from_secs(60);
-/// How long clients are served before the cluster grows under load.
+/// How long the load runs before the cluster is scaled up.
 const BEFORE_GROWTH: Duration = Duration::from_secs(4);
 
-/// The report's figures, from a fresh run, as tables and charts.
+/// Reproduce the original report's figures as tables and charts.
 #[derive(Debug, Parser)]
 #[command(bin_name = "cargo xtask figures", no_binary_name = true)]
 struct Options {
-    /// The figure of this number in the report; 7 is that of a change under load
+    /// Only the figure with this number in the report; 7 is scaling under load
     #[arg(long, value_name = "N", value_parser = value_parser!(u8).range(1..=7))]
     only: Option<u8>,
-    /// Where tables and charts go, from the root of the repository
+    /// Output directory, relative to the repository root
     #[arg(long, value_name = "DIR", default_value = "docs/figures")]
     out: PathBuf,
-    /// A ringkv that is built already
+    /// Use this ringkv binary instead of building one
     #[arg(long, value_name = "FILE")]
     program: Option<PathBuf>,
 }
 
-/// Its number in the report, what its files are called, its title, and how it is measured.
+/// A figure's number in the report, file stem, title, and measurement function.
 type Figure = (u8, &'static str, &'static str, fn(&Drawing<'_>) -> anyhow::Result<()>);
 
 const FIGURES: [Figure; 9] = [
@@ -71,10 +71,10 @@ const FIGURES: [Figure; 9] = [
     (7, "7-growth", "From 3 servers to 5 under load", |it| it.growth()),
 ];
 
-/// Measures and draws.
+/// Measures the selected figures and writes their tables and charts.
 ///
 /// # Errors
-/// Something could not be measured.
+/// Fails if a measurement fails or its output cannot be written.
 pub fn run(words: &[String]) -> anyhow::Result<()> {
     let options = Options::parse_from(words);
     let out = root().join(options.out);
@@ -99,17 +99,17 @@ pub fn run(words: &[String]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A figure in the making.
+/// The paths needed to measure one figure.
 struct Drawing<'a> {
     program: &'a Path,
-    /// For clusters.
+    /// Parent of the clusters' data directories.
     data: &'a Path,
-    /// What is drawn then.
+    /// The CSV file to write, from which the chart is drawn.
     table: &'a Path,
 }
 
 impl Drawing<'_> {
-    /// Keys of each server, with either placement, beside what the report counted.
+    /// Counts keys per shard with each placement, next to the report's counts.
     fn placements(&self) -> anyhow::Result<()> {
         let reported = (0..).zip(REPORTED).map(|(n, keys)| (format!("kv-{n}"), keys));
         let mut rows = bars("report", &reported.collect());
@@ -121,7 +121,7 @@ impl Drawing<'_> {
         self.write(&rows, "Server n of the report is shown as kv-n. 100 tokens a server.")
     }
 
-    /// Keys of each server before and after one was removed.
+    /// Counts keys per shard before and after removing one shard.
     fn removal(&self) -> anyhow::Result<()> {
         let cluster = self.start(SERVERS, "balanced")?;
         write_all(&Owners::of(&[cluster.port]), KEYS, 100)?;
@@ -135,7 +135,7 @@ impl Drawing<'_> {
         self.write(&rows, "The keys of the leaver go to all of the others, and no other key moves.")
     }
 
-    /// Latency and throughput of one cluster, in these calls.
+    /// Measures latency and throughput of one cluster, with one `ringkv bench` run per call.
     fn sweep(&self, calls: &[impl AsRef<str>]) -> anyhow::Result<()> {
         let cluster = self.start(SERVERS, "balanced")?;
         for call in calls {
@@ -144,7 +144,7 @@ impl Drawing<'_> {
         Ok(())
     }
 
-    /// The same of clusters of different sizes, which `ringkv bench` starts itself.
+    /// Measures latency and throughput by cluster size. `ringkv bench` starts the clusters.
     fn servers(&self, requests: u32) -> anyhow::Result<()> {
         let sweep = "--clients 100 --sweep servers=1,3,5,7,15,30 --durability everysec";
         self.bench(&format!("{COMMON} --requests {requests} {sweep}"))
@@ -157,7 +157,7 @@ impl Drawing<'_> {
         Ok(())
     }
 
-    /// Latency and throughput over time, while the cluster grows.
+    /// Measures latency and throughput over time while the cluster grows.
     fn growth(&self) -> anyhow::Result<()> {
         let cluster = self.start(3, "balanced")?;
         write_all(&Owners::of(&[cluster.port]), 200_000, 256)?;
@@ -187,10 +187,11 @@ impl Drawing<'_> {
     }
 }
 
-/// The keys of each server, as soon as they are [`KEYS`] in all: servers count them now and then.
+/// Returns the key count of each shard. Shards update their counts periodically, so this waits
+/// until the total is [`KEYS`].
 fn keys_of_servers(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u64>> {
     let mut keys = BTreeMap::new();
-    wait_until("as many keys as were written", COUNTED_WITHIN, || {
+    wait_until("all written keys to be counted", COUNTED_WITHIN, || {
         let servers = cluster.status()?.servers.into_iter();
         keys = servers.map(|server| (server.name, server.keys)).collect();
         Ok(keys.values().sum::<u64>() == KEYS)
@@ -198,7 +199,7 @@ fn keys_of_servers(cluster: &LocalCluster) -> anyhow::Result<BTreeMap<String, u6
     Ok(keys)
 }
 
-/// Rows of a table that becomes bars: `series,server,keys`.
+/// Formats CSV rows for a bar chart: `series,server,keys`.
 fn bars(series: &str, keys: &BTreeMap<String, u64>) -> String {
     keys.iter().map(|(server, keys)| format!("{series},{server},{keys}\n")).collect()
 }
@@ -210,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_figure_of_the_report_is_there_and_no_file_twice() {
+    fn all_figures_are_covered_with_unique_file_names() {
         let numbers: BTreeSet<u8> = FIGURES.iter().map(|(number, ..)| *number).collect();
         assert_eq!(numbers, (1..=7).collect());
         let names: BTreeSet<&str> = FIGURES.iter().map(|(_, name, ..)| *name).collect();
@@ -219,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bar_for_each_server() {
+    fn one_bar_per_shard() {
         let keys = BTreeMap::from([("kv-0".to_owned(), 3), ("kv-1".to_owned(), 4)]);
         assert_eq!(bars("classic", &keys), "classic,kv-0,3\nclassic,kv-1,4\n");
     }

@@ -1,19 +1,19 @@
-//! Pure. What was measured beside what it should be.
+//! Pure. Compares measurements with performance goals.
 
 use std::fmt;
 
 use crate::table::{markdown, number};
 
-/// What a figure should be.
+/// The threshold that a measurement should meet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
     AtLeast(f64),
     AtMost(f64),
-    /// Anything.
+    /// No threshold; the measurement is informational.
     Open,
 }
 
-/// A figure, with its unit in its name.
+/// A measurement and its goal. The label includes the unit.
 #[derive(Clone, Debug)]
 pub(crate) struct Figure {
     what: String,
@@ -26,7 +26,7 @@ impl Figure {
         Self { what: what.into(), value, goal }
     }
 
-    /// What was not measured reaches no goal.
+    /// A missing measurement (NaN) meets no threshold.
     fn is_reached(&self) -> bool {
         match self.goal {
             Goal::AtLeast(goal) => self.value >= goal,
@@ -46,16 +46,16 @@ impl fmt::Display for Goal {
     }
 }
 
-/// All of them, for people.
+/// Formats the measurements and their goals as a Markdown table.
 pub(crate) fn table(figures: &[Figure]) -> String {
     let line = |figure: &Figure| {
         let missed = if figure.is_reached() { "" } else { ", **missed**" };
         [figure.what.clone(), number(figure.value), format!("{}{missed}", figure.goal)]
     };
-    markdown(["what", "measured", "goal"], &figures.iter().map(line).collect::<Vec<_>>())
+    markdown(["metric", "measured", "goal"], &figures.iter().map(line).collect::<Vec<_>>())
 }
 
-/// Those that miss their goals, in a sentence each.
+/// Returns one line for each missed goal.
 pub(crate) fn missed(figures: &[Figure]) -> Vec<String> {
     let missed = figures.iter().filter(|figure| !figure.is_reached());
     missed
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_goal_is_reached_by_its_number_and_by_nothing_that_was_not_measured() {
+    fn thresholds_are_inclusive_and_nan_misses_them() {
         let cases = [
             (2.0, Goal::AtLeast(2.0), ""),
             (1.5, Goal::AtLeast(2.0), "ratio: 1.50, goal at least 2.00"),

@@ -1,4 +1,4 @@
-//! Shell. How fast ringkv is, beside programs that do the like in the same run, and what it costs.
+//! Shell. Benchmarks of ringkv against similar systems, and measurements of its resource usage.
 
 pub mod alternatives;
 pub mod busy_move;

@@ -1,4 +1,4 @@
-//! Shell. A whole cluster of `ringkv local` on free ports, as measurements start it.
+//! Shell. Runs a `ringkv local` cluster on free ports for a measurement.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,24 +8,24 @@ use serde::Deserialize;
 
 use crate::processes::{Process, children_of, command, free_ports, output_of};
 
-/// How long it may take from its start until clients can connect.
+/// Timeout from launch until clients can connect.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// What it prints then.
+/// The output that signals readiness.
 const READY: &str = "ringkv is ready";
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
 const SCALES_WITHIN: Duration = Duration::from_secs(1_800);
 
-/// It ends with this value.
+/// A running cluster, which is stopped on drop.
 pub(crate) struct LocalCluster {
-    /// Where Redis clients connect.
+    /// The RESP port.
     pub(crate) port: u16,
-    /// Where its HTTP is.
+    /// Base URL of the HTTP API.
     pub(crate) url: String,
     program: PathBuf,
     process: Process,
 }
 
-/// What `ringkv status --json` says, as far as it is needed.
+/// The fields of `ringkv status --json` that the measurements use.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Status {
     pub(crate) servers: Vec<ServerStatus>,
@@ -51,7 +51,7 @@ struct RouterStatus {
     write_pause: WritePause,
 }
 
-/// How long writes were held up by handoffs.
+/// How long handoffs paused writes.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub(crate) struct WritePause {
     pub(crate) p99_ms: f64,
@@ -59,8 +59,7 @@ pub(crate) struct WritePause {
 }
 
 impl LocalCluster {
-    /// Starts it in a directory of that name below `parent`, or once more on the data that is
-    /// there; `more` are flags of `ringkv local`.
+    /// Starts a cluster in `parent/name` with the given extra flags, reusing any data there.
     pub(crate) fn start(
         program: &Path,
         parent: &Path,
@@ -78,7 +77,7 @@ impl LocalCluster {
         Ok(Self { port, url, program: program.to_owned(), process })
     }
 
-    /// Changes the number of servers, and ends when that is done.
+    /// Changes the shard count and waits for the rebalance to finish.
     pub(crate) fn scale(&self, servers: usize) -> anyhow::Result<()> {
         let mut command = command(&self.program, SCALES_WITHIN);
         output_of(command.args(["scale", &servers.to_string(), "--url", &self.url])).map(drop)
@@ -87,29 +86,29 @@ impl LocalCluster {
     pub(crate) fn status(&self) -> anyhow::Result<Status> {
         let mut command = command(&self.program, ANSWERS_WITHIN);
         let status = output_of(command.args(["status", "--json", "--url", &self.url]))?;
-        serde_json::from_str(&status).with_context(|| format!("not the status: {status}"))
+        serde_json::from_str(&status).with_context(|| format!("invalid status: {status}"))
     }
 
-    /// The processes of routers, if it runs `--apart`.
+    /// Returns the router PIDs. Empty unless the cluster runs with `--apart`.
     pub(crate) fn routers(&self) -> Vec<u32> {
         children_of(self.process.id(), "router")
     }
 
-    /// The processes of servers, if it runs `--apart`.
+    /// Returns the shard PIDs. Empty unless the cluster runs with `--apart`.
     pub(crate) fn servers(&self) -> Vec<u32> {
         children_of(self.process.id(), "node")
     }
 
-    /// The process that was started. Without `--apart` it is all there is.
+    /// Returns the PID of `ringkv local` itself.
     pub(crate) fn supervisor(&self) -> u32 {
         self.process.id()
     }
 }
 
 impl Status {
-    /// The change that has ended last, and how long writes were held up.
+    /// Returns the last completed rebalance and the write pause statistics.
     pub(crate) fn rebalance(&self) -> anyhow::Result<(Rebalance, WritePause)> {
-        let last = self.last_rebalance.context("ringkv knows of no change that has ended")?;
+        let last = self.last_rebalance.context("ringkv reports no completed rebalance")?;
         Ok((last, self.router.write_pause))
     }
 }
@@ -119,7 +118,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_status_tells_of_the_last_change() {
+    fn parses_the_last_rebalance_from_the_status() {
         let text = r#"{"epoch":3,"servers":[{"name":"kv-0","keys":7,"bytes":70}],
             "last_rebalance":{"bytes_moved":88293,"duration_ms":337,"keys_moved":4647,"to":4},
             "router":{"write_pause":{"count":2,"max_ms":9.5,"p50_ms":1.0,"p99_ms":7.5}}}"#;

@@ -1,4 +1,4 @@
-//! Shell. The processes of a measurement: started, looked at, and ended whatever happens.
+//! Shell. Starts, inspects and reliably stops the child processes of a measurement.
 
 mod proc_files;
 
@@ -20,20 +20,20 @@ use tempfile::TempDir;
 
 pub(crate) use proc_files::Memory;
 
-/// How long a process may take to end in order.
+/// Grace period between SIGTERM and SIGKILL.
 const ENDS_WITHIN: Duration = Duration::from_secs(15);
 const BETWEEN_LOOKS: Duration = Duration::from_millis(10);
 
-/// An empty directory for the data of a task, on the disk of the builds. It goes away with this
-/// value, or at the next start if the task is killed.
+/// Creates an empty data directory on the same disk as the build output. It is removed on drop, or
+/// by the next run if this process is killed.
 pub(crate) fn data_directory(task: &str) -> anyhow::Result<TempDir> {
     let parent = release::target_directory();
     let _ = fs::remove_dir_all(parent.join(task));
     let directory = tempfile::Builder::new().prefix(task).rand_bytes(0).tempdir_in(&parent);
-    directory.with_context(|| format!("no directory {task} in {}", parent.display()))
+    directory.with_context(|| format!("cannot create {task} in {}", parent.display()))
 }
 
-/// Ports that were free a moment ago.
+/// Returns ports that were free at the time of the call.
 pub(crate) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
     let listeners = [(); N].map(|()| TcpListener::bind(("127.0.0.1", 0)));
     let mut ports = [0; N];
@@ -43,7 +43,7 @@ pub(crate) fn free_ports<const N: usize>() -> io::Result<[u16; N]> {
     Ok(ports)
 }
 
-/// Looks until the condition holds; an error of it is the end.
+/// Polls until the condition holds. Fails on timeout or if the condition returns an error.
 pub(crate) fn wait_until(
     what: &str,
     within: Duration,
@@ -51,20 +51,24 @@ pub(crate) fn wait_until(
 ) -> anyhow::Result<()> {
     let began = Instant::now();
     while !holds()? {
-        ensure!(began.elapsed() < within, "not within {} s: {what}", within.as_secs());
+        ensure!(
+            began.elapsed() < within,
+            "timed out after {} s waiting for {what}",
+            within.as_secs()
+        );
         sleep(BETWEEN_LOOKS);
     }
     Ok(())
 }
 
-/// A command that is killed if it takes longer.
+/// Builds a command that is killed if it exceeds the timeout.
 pub(crate) fn command(program: impl AsRef<OsStr>, within: Duration) -> Command {
     let mut command = Command::new("timeout");
     command.args(["--foreground", "--signal=KILL", &within.as_secs().to_string()]).arg(program);
     command
 }
 
-/// A process that ends with this value, and with this program.
+/// A child process that is stopped on drop, and killed if this process dies.
 pub(crate) struct Process {
     name: String,
     child: Child,
@@ -72,7 +76,7 @@ pub(crate) struct Process {
 }
 
 impl Process {
-    /// Starts it in a directory of its own name, where its output goes too.
+    /// Starts a process in `parent/name`, with its output in a log file there.
     pub(crate) fn start<'a>(
         name: &str,
         parent: &Path,
@@ -91,39 +95,37 @@ impl Process {
         Ok(Self { name: name.to_owned(), child, log })
     }
 
-    /// Its process id.
     pub(crate) fn id(&self) -> u32 {
         self.child.id()
     }
 
-    /// What it has printed.
+    /// Returns the process's output so far.
     pub(crate) fn output(&self) -> String {
         String::from_utf8_lossy(&fs::read(&self.log).unwrap_or_default()).into_owned()
     }
 
-    /// Whether it has not ended.
     pub(crate) fn is_running(&mut self) -> anyhow::Result<bool> {
         Ok(self.child.try_wait()?.is_none())
     }
 
-    /// Waits until it is ready; fails if it ends before, or takes too long.
+    /// Waits until `is_ready` holds. Fails on timeout or if the process exits first.
     pub(crate) fn wait_ready(
         &mut self,
         within: Duration,
         is_ready: impl Fn(&Self) -> bool,
     ) -> anyhow::Result<()> {
-        let waited = wait_until("ready", within, || {
+        let waited = wait_until("readiness", within, || {
             if let Some(status) = self.child.try_wait()? {
-                bail!("it has ended: {status}");
+                bail!("the process exited: {status}");
             }
             Ok(is_ready(self))
         });
         waited.with_context(|| format!("{}{}", self.name, end_of_log(Some(&self.log))))
     }
 
-    /// Waits until it has ended well.
+    /// Waits for the process to exit, and fails unless it succeeds.
     pub(crate) fn wait_for_success(&mut self, within: Duration) -> anyhow::Result<()> {
-        wait_until(&format!("the end of {}", self.name), within, || Ok(!self.is_running()?))?;
+        wait_until(&format!("{} to exit", self.name), within, || Ok(!self.is_running()?))?;
         let status = self.child.wait()?;
         ensure!(status.success(), "{}: {status}{}", self.name, end_of_log(Some(&self.log)));
         Ok(())
@@ -135,7 +137,7 @@ impl Drop for Process {
         if matches!(self.is_running(), Ok(true)) {
             let _ = signal(self.id(), Signal::TERM);
         }
-        if wait_until("its end", ENDS_WITHIN, || Ok(!self.is_running()?)).is_err() {
+        if wait_until("exit", ENDS_WITHIN, || Ok(!self.is_running()?)).is_err() {
             let _ = self.child.kill();
             let _ = self.child.wait();
         }
@@ -144,7 +146,7 @@ impl Drop for Process {
 
 /// Sends a signal to a process.
 pub(crate) fn signal(pid: u32, signal: Signal) -> anyhow::Result<()> {
-    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("no process id")?;
+    let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("invalid PID")?;
     Ok(kill_process(pid, signal)?)
 }
 
@@ -161,28 +163,28 @@ pub(crate) fn children_of(parent: u32, word: &str) -> Vec<u32> {
     children.iter().flat_map(|child| children_of(*child, word)).chain(children.clone()).collect()
 }
 
-/// Seconds of processor time that these processes have used; an error if one of them has ended.
+/// Returns the total CPU time of the processes in seconds. Fails if any of them has exited.
 pub(crate) fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
     pids.iter().map(|pid| Ok(stat_of(*pid)?.cpu_seconds)).sum()
 }
 
-/// The same of all commands that have ended.
+/// Returns the total CPU time of all reaped child processes in seconds.
 pub(crate) fn cpu_seconds_of_ended() -> anyhow::Result<f64> {
     Ok(stat_of(std::process::id())?.children_cpu_seconds)
 }
 
-/// What a process has in memory.
+/// Returns a process's resident memory.
 pub(crate) fn memory_of(pid: u32) -> anyhow::Result<Memory> {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
-    Memory::parse(&status).with_context(|| format!("process {pid} has ended"))
+    Memory::parse(&status).with_context(|| format!("process {pid} has exited"))
 }
 
-/// The same where each page is divided among the processes that share it, so that it adds up.
+/// Returns a process's proportional set size (PSS), which can be summed across processes.
 pub(crate) fn proportional_mib(pid: u32) -> anyhow::Result<f64> {
     let sums = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).unwrap_or_default();
-    proc_files::mib(&sums, "Pss:").with_context(|| format!("process {pid} has ended"))
+    proc_files::mib(&sums, "Pss:").with_context(|| format!("process {pid} has exited"))
 }
 
 fn stat_of(pid: u32) -> anyhow::Result<Stat> {
-    Stat::of(pid).with_context(|| format!("process {pid} has ended"))
+    Stat::of(pid).with_context(|| format!("process {pid} has exited"))
 }

@@ -1,4 +1,4 @@
-//! Shell. Connections to Redis and ringkv, with no more than measurements need.
+//! Shell. A minimal blocking RESP client for the measurements.
 
 pub(crate) mod protocol;
 
@@ -11,24 +11,23 @@ use anyhow::{Context, anyhow, bail, ensure};
 
 use protocol::{Owners, command, key, value};
 
-/// How long an answer may take.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
-/// Connections to each server that write or read many keys, and commands that each sends at once.
+/// Connections per server, and their pipeline depth, for bulk reads and writes.
 const CONNECTIONS: usize = 4;
 const AT_ONCE: usize = 200;
 
-/// A status, a number, a value, or the length of an array, whose elements follow; nothing; or an
-/// error.
+/// A RESP reply. `Some` holds a status, an integer, a bulk string, or the length of an array whose
+/// elements follow. `None` is a null reply, and `Err` an error reply.
 pub(crate) type Reply = Result<Option<Vec<u8>>, String>;
 
-/// One connection.
+/// A connection to Redis or ringkv.
 pub(crate) struct Connection {
     port: u16,
     stream: BufReader<TcpStream>,
 }
 
 impl Connection {
-    /// Connects to that port of this machine.
+    /// Connects to a loopback port.
     pub(crate) fn open(port: u16) -> anyhow::Result<Self> {
         let stream = TcpStream::connect(("127.0.0.1", port));
         let stream = stream.with_context(|| format!("cannot connect to port {port}"))?;
@@ -38,17 +37,17 @@ impl Connection {
         Ok(Self { port, stream: BufReader::new(stream) })
     }
 
-    /// Sends commands as [`command`] makes them; each has a [`Self::reply`].
+    /// Sends commands encoded by [`command`]. Call [`Self::reply`] once for each.
     pub(crate) fn send(&mut self, commands: &[u8]) -> anyhow::Result<()> {
         let sent = self.stream.get_mut().write_all(commands);
-        sent.with_context(|| format!("port {} takes nothing", self.port))
+        sent.with_context(|| format!("cannot write to port {}", self.port))
     }
 
-    /// Reads the next answer.
+    /// Reads the next reply.
     pub(crate) fn reply(&mut self) -> anyhow::Result<Reply> {
         let mut line = String::new();
         let read = self.stream.read_line(&mut line);
-        read.with_context(|| format!("no answer from port {}", self.port))?;
+        read.with_context(|| format!("no reply from port {}", self.port))?;
         let line = line.trim_end();
         Ok(match line.split_at_checked(1) {
             Some(("+" | ":" | "*", text)) => Ok(Some(text.into())),
@@ -61,26 +60,26 @@ impl Connection {
                 value.truncate(length);
                 Ok(Some(value))
             }
-            _ => bail!("port {} answered {line:?}", self.port),
+            _ => bail!("invalid reply from port {}: {line:?}", self.port),
         })
     }
 
-    /// Runs a command of words, whose answer is a text.
+    /// Runs a space-separated command and returns its reply as text.
     pub(crate) fn run(&mut self, words: &str) -> anyhow::Result<String> {
         self.send(&command(&words.split(' ').map(str::as_bytes).collect::<Vec<_>>()))?;
         match self.reply()? {
             Ok(Some(text)) => Ok(String::from_utf8_lossy(&text).into_owned()),
-            other => bail!("{words} was answered {other:?}"),
+            other => bail!("unexpected reply to {words}: {other:?}"),
         }
     }
 }
 
-/// Whether what is at that port answers.
+/// Whether the server on `port` replies to PING.
 pub(crate) fn answers(port: u16) -> bool {
     Connection::open(port).and_then(|mut connection| connection.run("PING")).is_ok()
 }
 
-/// Gives every key a value of its own.
+/// Sets every key to a value derived from its number.
 pub(crate) fn write_all(owners: &Owners, keys: u64, value_bytes: u32) -> anyhow::Result<()> {
     let set = |number| {
         let value = value(number, value_bytes);
@@ -89,7 +88,7 @@ pub(crate) fn write_all(owners: &Owners, keys: u64, value_bytes: u32) -> anyhow:
     each(owners, &(0..keys), &set).context("cannot write the keys")
 }
 
-/// Reads keys, which must have the values that [`write_all`] gave them.
+/// Reads keys and verifies that they hold the values from [`write_all`].
 pub(crate) fn read(
     owners: &Owners,
     numbers: &(impl Iterator<Item = u64> + Clone + Send),
@@ -99,10 +98,10 @@ pub(crate) fn read(
         let expected = Ok(Some(value(number, value_bytes)));
         (command(&[b"GET", key(number).as_bytes()]), expected)
     };
-    each(owners, numbers, &get).context("keys that were written are not there")
+    each(owners, numbers, &get).context("cannot read back the written keys")
 }
 
-/// Sends a command for each key to its owner; it has to get the answer that comes with it.
+/// Sends one command per key to the key's owner and checks the expected reply.
 fn each(
     owners: &Owners,
     numbers: &(impl Iterator<Item = u64> + Clone + Send),
@@ -137,7 +136,7 @@ fn pipeline(
         connection.send(&commands.concat())?;
         for (number, expected) in some.iter().zip(expected) {
             let reply = connection.reply()?;
-            ensure!(reply == expected, "{} was answered {reply:?}", key(*number));
+            ensure!(reply == expected, "unexpected reply for {}: {reply:?}", key(*number));
         }
     }
 }

@@ -1,17 +1,17 @@
-//! Pure. Rounds of a measurement on several sides, and the figures that follow from them.
+//! Pure. Repeats a measurement on several sides and summarizes the samples.
 
 use std::fmt;
 use std::num::NonZeroU32;
 
 use crate::table::number;
 
-/// What was measured, by round, then by side; ours is the first.
+/// Samples indexed by round, then by side. Side 0 is ringkv.
 #[derive(Clone, Debug)]
 pub(crate) struct Rounds<T>(Vec<Vec<T>>);
 
 impl<T> Rounds<T> {
-    /// Measures every side in each round. The order changes from round to round, so that no side is
-    /// always the one that another has just warmed the machine for.
+    /// Measures every side in each round. The order alternates so that no side always runs on a
+    /// machine that another has just warmed up.
     pub(crate) fn measure<S>(
         rounds: NonZeroU32,
         sides: &[S],
@@ -31,33 +31,33 @@ impl<T> Rounds<T> {
         Ok(Self(measured))
     }
 
-    /// Everything measured.
+    /// Iterates over all samples.
     pub(crate) fn all(&self) -> impl Iterator<Item = &T> {
         self.0.iter().flatten()
     }
 
-    /// What was measured on a side.
+    /// Iterates over the samples of one side.
     pub(crate) fn of_side(&self, side: usize) -> impl Iterator<Item = &T> {
         self.0.iter().filter_map(move |round| round.get(side))
     }
 
-    /// A figure of that side.
+    /// Returns the median of a metric for one side.
     pub(crate) fn median(&self, side: usize, figure: impl Fn(&T) -> f64) -> f64 {
         Spread::of(self.of_side(side).map(figure)).median
     }
 
-    /// A figure of ours by that of another side in the same round.
+    /// Summarizes the per-round ratios of ringkv's metric to that of `side`.
     pub(crate) fn ratio(&self, side: usize, figure: impl Fn(&T) -> f64) -> Spread {
         let pairs = self.of_side(0).zip(self.of_side(side));
         Spread::of(pairs.map(|(ours, theirs)| figure(ours) / figure(theirs)))
     }
 }
 
-/// The smallest, the middle and the largest of some values; not a number where there are none.
+/// The minimum, median and maximum of a set of values. All are NaN if the set is empty.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Spread {
     pub(crate) min: f64,
-    /// Of an even number the mean of the two in the middle.
+    /// For an even count, the mean of the two middle values.
     pub(crate) median: f64,
     pub(crate) max: f64,
 }
@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spread_is_of_the_sorted_values() {
+    fn spread_reports_median_min_and_max() {
         for (values, expected) in [
             (vec![], "- (-, -)"),
             (vec![2.0], "2.00 (2.00, 2.00)"),
@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn sides_take_turns_and_ratios_are_of_rounds_and_not_of_medians() {
+    fn sides_alternate_and_ratios_are_computed_per_round() {
         let mut order = Vec::new();
         let rounds = Rounds::measure(NonZeroU32::new(3).unwrap(), &[10.0, 5.0], |side| {
             order.push(*side);

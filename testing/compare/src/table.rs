@@ -1,6 +1,6 @@
-//! Pure. Tables in Markdown, aligned for whoever reads them on a terminal.
+//! Pure. Formats Markdown tables, aligned so that they are also readable in a terminal.
 
-/// A table with these heads.
+/// Formats a table with the given column headers and rows.
 pub(crate) fn markdown<const N: usize>(heads: [&str; N], lines: &[[String; N]]) -> String {
     let heads = heads.map(str::to_owned);
     let widths: [usize; N] = std::array::from_fn(|column| {
@@ -18,7 +18,7 @@ pub(crate) fn markdown<const N: usize>(heads: [&str; N], lines: &[[String; N]]) 
     text
 }
 
-/// A figure with as many digits as say something; a dash where nothing was measured.
+/// Formats a number with two decimals below 100 and none otherwise. NaN becomes a dash.
 pub(crate) fn number(value: f64) -> String {
     match value {
         _ if value.is_nan() => "-".to_owned(),

@@ -1,6 +1,5 @@
-//! Shell. Clients that go on while something else happens: each sends its next command when the
-//! last one is answered, half GET and half SET of keys that are there. They are the same for ringkv
-//! and for a Redis Cluster, whose redirections they follow.
+//! Shell. Closed-loop background load: half GET and half SET, on existing keys. The clients follow
+//! redirections, so the same load works for ringkv and for Redis Cluster.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,21 +12,20 @@ use crate::redis_client::{Connection, Reply};
 use anyhow::{anyhow, bail};
 
 const CLIENTS: u64 = 8;
-/// Times that one command is sent on at the most.
+/// Maximum number of redirections for one command.
 const MAX_REDIRECTIONS: u32 = 16;
 
-/// What all clients saw.
+/// Statistics aggregated over all clients.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Seen {
-    /// Commands in a second.
+    /// Successful commands per second.
     pub(crate) per_second: f64,
-    /// Latency of all but one in a hundred, in milliseconds.
     pub(crate) p99_ms: f64,
-    /// Answers that were errors.
+    /// Number of error replies.
     pub(crate) errors: u64,
 }
 
-/// Has clients send commands for as long as the action takes.
+/// Runs `action` under load, and returns its result with the client statistics.
 pub(crate) fn during<T>(
     owners: &Owners,
     keys: u64,
@@ -57,7 +55,7 @@ pub(crate) fn during<T>(
     })
 }
 
-/// The time within which the share of all was answered.
+/// Returns the nearest-rank percentile, given as a fraction between 0 and 1.
 pub(crate) fn percentile(latencies: &mut [Duration], share: f64) -> Duration {
     latencies.sort_unstable();
     let rank = (latencies.len() as f64 * share).ceil() as usize;
@@ -70,7 +68,7 @@ struct Client {
 }
 
 impl Client {
-    /// The latencies, and how many errors there were.
+    /// Sends commands until stopped. Returns their latencies and the error count.
     fn run(
         mut self,
         mut random: Random,
@@ -90,14 +88,14 @@ impl Client {
             let began = Instant::now();
             match self.follow(&key, &command)? {
                 Ok(Some(_)) => latencies.push(began.elapsed()),
-                Ok(None) => bail!("{key} is gone"),
+                Ok(None) => bail!("{key} is missing"),
                 Err(_) => errors += 1,
             }
         }
         Ok((latencies, errors))
     }
 
-    /// Sends a command to where its key belongs and, from there, on to where it is sent.
+    /// Sends a command to the key's owner, following redirections.
     fn follow(&mut self, key: &str, command: &[u8]) -> anyhow::Result<Reply> {
         let (mut port, mut is_asking) = (self.owners.port(key), false);
         for _ in 0..MAX_REDIRECTIONS {
@@ -119,7 +117,7 @@ impl Client {
                 }
             }
         }
-        bail!("{key} was sent on {MAX_REDIRECTIONS} times")
+        bail!("{key} was redirected {MAX_REDIRECTIONS} times")
     }
 }
 
@@ -128,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn percentiles_are_values_that_occurred() {
+    fn percentiles_use_the_nearest_rank() {
         let mut hundred: Vec<Duration> = (1..=100).rev().map(Duration::from_millis).collect();
         for (share, expected) in [(0.5, 50), (0.99, 99), (1.0, 100)] {
             assert_eq!(percentile(&mut hundred, share), Duration::from_millis(expected));

@@ -1,5 +1,5 @@
-//! Shell. Storage crash tests: real servers whose process is killed, whose power goes, whose files
-//! are damaged, and whose system calls fail; and what must be there afterwards.
+//! Shell. Storage crash tests. They subject real shards to kills, power loss, file corruption and
+//! failing system calls, and verify the data that survives.
 
 mod book;
 mod coordinator;
@@ -21,14 +21,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 
-/// How often it is told how far a part of the tests is.
+/// Minimum interval between progress lines.
 const TELL_EVERY: Duration = Duration::from_secs(10);
 
-/// Tells now and then how far a part of the tests is.
+/// Prints rate-limited progress lines for a long-running test.
 pub struct Progress(Instant);
 
 impl Progress {
-    /// For a part that begins now.
+    /// Starts the timer for the first progress line.
     #[must_use]
     pub fn start() -> Self {
         Self(Instant::now())
@@ -42,7 +42,7 @@ impl Progress {
     }
 }
 
-/// Makes a directory like another one, in place of what is there. Zeros take no room.
+/// Replaces `to` with a sparse copy of the directory `from`.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     if to.exists() {
         fs::remove_dir_all(to)?;
@@ -53,7 +53,7 @@ fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The files below a directory, by their paths from there.
+/// Lists all files under `root`, as sorted relative paths.
 fn files_below(root: &Path) -> anyhow::Result<Vec<PathBuf>> {
     let (mut files, mut left) = (Vec::new(), vec![root.to_owned()]);
     while let Some(directory) = left.pop() {

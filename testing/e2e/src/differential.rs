@@ -1,4 +1,5 @@
-//! Shell. The same random commands to ringkv and to Redis: their answers have to be equal.
+//! Shell. Differential test: sends the same random commands to ringkv and Redis and compares
+//! replies.
 
 mod generate;
 mod judge;
@@ -19,32 +20,32 @@ use generate::Steps;
 use judge::{Difference, Verdict, judge, judge_bytes};
 use stream::{Request, Step, shortest};
 
-/// The most streams that are tried to find a shorter one that fails.
+/// Maximum number of replays when shrinking a failing stream.
 const MAX_SHRINK_TRIES: usize = 1_500;
-/// How much of an answer is printed.
+/// Replies are truncated to this length when printed.
 const ANSWER_BYTES_SHOWN: usize = 300;
 
-/// What to compare.
+/// The parameters of a differential run.
 #[derive(Clone, Debug)]
 pub struct Plan {
-    /// Where ringkv listens.
+    /// Address of ringkv.
     pub ours: String,
-    /// Where Redis listens.
+    /// Address of Redis.
     pub theirs: String,
-    /// At least so many commands.
+    /// Minimum number of commands to compare.
     pub commands: usize,
-    /// Where the choices begin.
+    /// Random seed.
     pub seed: u64,
 }
 
-/// What was compared.
+/// Statistics of a differential run.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Commands that both servers answered.
+    /// Commands that both servers replied to.
     commands: usize,
-    /// Those of them that both answered with an error.
+    /// Commands to which Redis replied with an error.
     errors: usize,
-    /// How often answers differed as they may.
+    /// Occurrences of each known difference.
     known: BTreeMap<Difference, usize>,
     took: Duration,
 }
@@ -52,13 +53,16 @@ pub struct Summary {
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { commands, errors, took, .. } = self;
-        write!(f, "{commands} commands, {errors} of them errors, in {took:.1?}; equal but for")?;
+        write!(
+            f,
+            "{commands} commands, {errors} of them errors, in {took:.1?}; known differences:"
+        )?;
         let mut known = self.known.iter();
         known.try_for_each(|(known, count)| write!(f, "\n{count:>8}  {}", known.reason()))
     }
 }
 
-/// An answer that differs.
+/// A command whose replies differ.
 #[derive(Clone, Debug)]
 struct Mismatch {
     command: String,
@@ -78,11 +82,11 @@ impl fmt::Display for Mismatch {
     }
 }
 
-/// Runs a stream of commands on both.
+/// Runs a random command stream on both servers and compares the replies.
 ///
 /// # Errors
-/// An answer differs: the error has the shortest stream that was found to show it. Or a server
-/// cannot be reached.
+/// Fails if a server is unreachable or a reply differs. In the latter case, the error includes the
+/// shortest reproducing stream that was found.
 pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
     let began = Instant::now();
     let mut pair = Pair::connect(plan).await?;
@@ -97,7 +101,7 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
             let stream: String = shortest.iter().map(ToString::to_string).collect();
             anyhow::bail!(
                 "ringkv and Redis differ after {} commands of seed {}:\n{mismatch}\nthe shortest \
-                 stream that was found to show it, on empty servers:\n{stream}",
+                 reproducing stream found, starting from empty servers:\n{stream}",
                 pair.summary.commands,
                 plan.seed
             );
@@ -106,8 +110,8 @@ pub async fn run(plan: &Plan) -> anyhow::Result<Summary> {
     Ok(Summary { took: began.elapsed(), ..pair.summary })
 }
 
-/// What differs in these steps on empty servers. A stream that breaks a connection is not the one
-/// that is looked for.
+/// Replays `steps` on empty servers and returns the first mismatch. A connection error is a
+/// different failure, and yields `None`.
 async fn replay(plan: &Plan, steps: &[Step]) -> Option<Mismatch> {
     let mut pair = Pair::connect(plan).await.ok()?;
     for step in steps {
@@ -119,7 +123,7 @@ async fn replay(plan: &Plan, steps: &[Step]) -> Option<Mismatch> {
     None
 }
 
-/// Both servers, at the same state.
+/// Connections to both servers, which hold the same data.
 struct Pair<'a> {
     plan: &'a Plan,
     ours: Client,
@@ -128,7 +132,7 @@ struct Pair<'a> {
 }
 
 impl<'a> Pair<'a> {
-    /// Connects to both and empties them.
+    /// Connects to both servers and flushes them.
     async fn connect(plan: &'a Plan) -> anyhow::Result<Self> {
         let mut ours = Client::connect(&plan.ours).await.context("ringkv")?;
         let mut theirs = Client::connect(&plan.theirs).await.context("redis-server")?;
@@ -148,7 +152,7 @@ impl<'a> Pair<'a> {
                 if mismatch.is_some() {
                     return Ok(mismatch);
                 }
-                // What is waited for is the time itself.
+                // Real time has to pass for the keys to expire.
                 tokio::time::sleep(*wait).await;
                 self.pipeline(after).await
             }
@@ -201,7 +205,7 @@ impl<'a> Pair<'a> {
         (verdict == Verdict::Different).then_some(Mismatch { command, ours, theirs })
     }
 
-    /// Gives ringkv the value that Redis has.
+    /// Overwrites ringkv's value with that of Redis, so that rounding differences do not persist.
     async fn set_right(&mut self, request: &Request, theirs: &Answer) -> anyhow::Result<()> {
         let (Some(key), Some(value)) = (request.words.get(1), theirs.bytes()) else {
             return Ok(());
@@ -212,7 +216,7 @@ impl<'a> Pair<'a> {
     }
 }
 
-/// The same of ringkv and of Redis, at the same time.
+/// Runs an operation on ringkv and on Redis concurrently.
 async fn both<T>(
     ours: impl Future<Output = anyhow::Result<T>>,
     theirs: impl Future<Output = anyhow::Result<T>>,
@@ -221,17 +225,17 @@ async fn both<T>(
     Ok((ours.context("ringkv")?, theirs.context("redis-server")?))
 }
 
-/// Sends bytes on a connection of their own, ends them, and takes whatever comes.
+/// Sends bytes on a new connection, half-closes it, and reads until EOF.
 async fn raw(address: &str, bytes: &[u8]) -> anyhow::Result<Vec<u8>> {
     let mut answer = Vec::new();
     let talk = async {
         let mut stream = TcpStream::connect(address).await?;
-        // The other side may have had enough before all was sent.
+        // The server may close the connection before everything is sent.
         if stream.write_all(bytes).await.is_ok() {
             let _ = stream.shutdown().await;
         }
         stream.read_to_end(&mut answer).await
     };
-    timeout(ANSWER_WITHIN, talk).await.context("the connection does not end")??;
+    timeout(ANSWER_WITHIN, talk).await.context("the server did not close the connection")??;
     Ok(answer)
 }

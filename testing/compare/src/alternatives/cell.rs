@@ -1,5 +1,5 @@
-//! Pure. What is measured by redis-benchmark: cells of a command, connections, pipeline and value
-//! size, in a setting of durability; and how much faster ringkv has to be there.
+//! Pure. The benchmark matrix. A cell combines a workload, a connection count, a pipeline depth and
+//! a value size, and has speedup goals that depend on the durability mode.
 
 use std::fmt;
 use std::str::FromStr;
@@ -7,14 +7,14 @@ use std::str::FromStr;
 use anyhow::Context;
 use clap::ValueEnum;
 
-/// Connections, pipelines and value sizes of a full run.
+/// Connection counts, pipeline depths and value sizes (bytes) of a full run.
 const CONNECTIONS: [u32; 3] = [1, 50, 200];
 const PIPELINES: [u32; 3] = [1, 16, 100];
 const VALUES: [u32; 3] = [16, 256, 1024];
-/// From so many connections on, SETs share their fsyncs.
+/// Connection count from which SETs benefit from group commit.
 const MANY_CONNECTIONS: u32 = 50;
 
-/// Sides beside which ringkv has goals.
+/// Names of the sides (the systems under test) that ringkv has goals against.
 pub(crate) const NUTCRACKER: &str = "nutcracker";
 pub(crate) const DIRECT: &str = "direct";
 pub(crate) const BEFORE: &str = "before";
@@ -23,21 +23,21 @@ pub(crate) const ETCD: &str = "etcd";
 pub(crate) const REDIS: &str = "redis";
 pub(crate) const SHARDED_REDIS: &str = "sharded redis";
 
-/// Which command is counted.
+/// The workload that a cell measures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Kind {
     Set,
-    /// GET of keys that are there.
+    /// GET of existing keys.
     Get,
-    /// The same, while other connections SET as fast as they can.
+    /// GET while other connections SET at full speed.
     GetBesideSet,
-    /// A script that releases a lock, which somebody else has by now.
+    /// A script that tries to release a lock now held by another client.
     Release,
-    /// A script that takes a token out of a bucket, which is a hash.
+    /// A script that takes a token from a token bucket stored in a hash.
     Bucket,
     /// A transaction of SET and GET.
     Multi,
-    /// A SET that is answered when another machine has it as well.
+    /// A SET that is acknowledged only once a second replica has it.
     SafeSet,
 }
 
@@ -52,7 +52,7 @@ const BUCKET: &str = "local full, now = tonumber(ARGV[1]), tonumber(redis.call('
     return 1";
 
 impl Kind {
-    /// Its script, and what that is called with.
+    /// Returns the workload's Lua script and its arguments, if it has one.
     pub(crate) const fn script(self) -> Option<(&'static str, &'static str)> {
         match self {
             Self::Release => Some((RELEASE, "key:__rand_int__ token")),
@@ -62,20 +62,20 @@ impl Kind {
     }
 }
 
-/// When a write is answered.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Durability {
-    /// Nothing is kept on disk.
+    /// Nothing is persisted.
     #[value(skip)]
     Memory,
-    /// There is an fsync each second.
+    /// Without waiting for fsync, which runs once per second.
     Everysec,
-    /// After its fsync.
+    /// After fsync.
     Always,
 }
 
 impl Durability {
-    /// As Redis and ringkv call it.
+    /// The name used by both Redis and ringkv.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Memory => "memory",
@@ -89,13 +89,13 @@ impl Durability {
 pub(crate) struct Cell {
     pub(crate) kind: Kind,
     pub(crate) connections: u32,
-    /// Commands that each connection sends at once.
+    /// Pipeline depth: commands per batch on each connection.
     pub(crate) pipeline: u32,
     pub(crate) value_bytes: u32,
 }
 
 impl Cell {
-    /// Those of a full run.
+    /// Returns the cells of a full run.
     pub(crate) fn all(durability: Durability) -> Vec<Self> {
         let mut cells = Vec::new();
         for value_bytes in VALUES {
@@ -113,12 +113,12 @@ impl Cell {
         cells
     }
 
-    /// Requests that are under way at a time.
+    /// Number of requests in flight across all connections.
     pub(crate) fn at_once(&self) -> u64 {
         u64::from(self.connections) * u64::from(self.pipeline)
     }
 
-    /// How many times as fast as that side ringkv has to be.
+    /// Returns the throughput ratio that ringkv must reach against `side`, if any.
     pub(crate) fn goal(&self, durability: Durability, side: &str) -> Option<f64> {
         match (side, durability, self.kind) {
             (NUTCRACKER, ..) => self.goals(durability)[0],
@@ -131,7 +131,7 @@ impl Cell {
         }
     }
 
-    /// How many times as fast as nutcracker ringkv has to be, and as a server by itself.
+    /// Returns the required ratios against nutcracker and against a single redis-server.
     fn goals(&self, durability: Durability) -> [Option<f64>; 2] {
         match (durability, self.kind) {
             (_, Kind::Multi | Kind::SafeSet) => [None, None],
@@ -164,7 +164,7 @@ impl FromStr for Cell {
             Some(Self { kind, connections, pipeline, value_bytes })
         };
         parse().context(
-            "give it as set,50,16,256; the kinds are set, get, get-beside-set, release, bucket, \
+            "expected e.g. set,50,16,256; the kinds are set, get, get-beside-set, release, bucket, \
              multi and safe-set",
         )
     }
@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn cells_are_written_as_they_are_read_and_nothing_else_is_read() {
+    fn cells_round_trip_and_malformed_cells_are_rejected() {
         for text in
             ["set,1,16,256", "get,5000,10000,1048576", "get-beside-set,50,1,256", "multi,1,1,1"]
         {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cell_has_the_goals_that_were_agreed() {
+    fn goals_depend_on_durability_and_workload() {
         use Durability::{Always, Everysec, Memory};
         for (durability, cell, expected) in [
             (Memory, "get,50,1,16", [Some(1.2), Some(0.88)]),

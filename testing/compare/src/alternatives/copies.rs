@@ -1,5 +1,5 @@
-//! Shell. Three copies of everything: ringkv, the same with one copy, etcd, and redis-servers with
-//! two replicas each.
+//! Shell. The replication benchmark: ringkv with three replicas against unreplicated ringkv, etcd,
+//! and Redis with two replicas per master.
 
 pub(crate) mod cost;
 
@@ -20,7 +20,7 @@ use crate::redis_client::Connection;
 use cost::Cost;
 
 const SYNCED_WITHIN: Duration = Duration::from_secs(60);
-/// What is measured unless cells are given.
+/// Cells measured when `--cell` is not given.
 const CELLS: [Cell; 4] = [
     Cell { kind: Kind::Get, connections: 50, pipeline: 1, value_bytes: 256 },
     Cell { kind: Kind::SafeSet, connections: 1, pipeline: 1, value_bytes: 256 },
@@ -32,13 +32,13 @@ const CELLS: [Cell; 4] = [
 pub(crate) struct ThreeCopies {
     #[command(flatten)]
     measuring: Measuring,
-    /// When a write is answered; etcd takes part only with always
+    /// When a write is acknowledged; etcd is included only with always
     #[arg(long, default_value = "always")]
     durability: Durability,
-    /// Servers of ringkv, and masters of the sharded Redis; several as 3,5,30
+    /// Number of ringkv shards and of sharded Redis masters; accepts a list such as 3,5,30
     #[arg(long, value_name = "N", value_delimiter = ',', default_value = "3")]
     servers: Vec<usize>,
-    /// Only three copies beside one, without etcd and Redis
+    /// Compare only replicated with unreplicated ringkv, without etcd and Redis
     #[arg(long)]
     cost_only: bool,
 }
@@ -48,7 +48,7 @@ impl ThreeCopies {
         !self.cost_only && self.durability == Durability::Always
     }
 
-    /// Measures every cell with every number of servers.
+    /// Measures every cell at every shard count.
     pub(crate) fn run(&self, setup: &Setup<'_>, findings: &mut Findings) -> anyhow::Result<()> {
         if self.has_etcd() {
             let version = output_of(command("etcd", TOLD_WITHIN).arg("--version"))?;
@@ -116,14 +116,15 @@ fn side(name: &'static str, port: u16, servers: &[Server], protocol: Protocol) -
     Side { name, port, protocol, front: Vec::new(), servers, script_ports: Vec::new() }
 }
 
-/// Has the others follow the first; its port.
+/// Makes the other servers replicas of the first, waits for them to sync, and returns the master's
+/// port.
 fn replicate(servers: &[Server]) -> anyhow::Result<u16> {
     let (master, replicas) = servers.split_first().context("no server")?;
     for replica in replicas {
         Connection::open(replica.port)?.run(&format!("REPLICAOF 127.0.0.1 {}", master.port))?;
     }
     let mut connection = Connection::open(master.port)?;
-    wait_until("replicas that follow", SYNCED_WITHIN, || Ok(connection.run("WAIT 2 100")? == "2"))?;
+    wait_until("replicas to sync", SYNCED_WITHIN, || Ok(connection.run("WAIT 2 100")? == "2"))?;
     Ok(master.port)
 }
 
@@ -132,8 +133,8 @@ fn memory_mib(side: &Side) -> anyhow::Result<f64> {
 }
 
 fn disk_mib(directory: &Path) -> anyhow::Result<f64> {
-    // Where a file goes away meanwhile, du fails but still tells the sum.
+    // If a file disappears during the scan, du fails but still prints the total.
     let told = command("du", TOLD_WITHIN).arg("-sk").arg(directory).output()?.stdout;
     let told = String::from_utf8_lossy(&told);
-    Ok(told.split_whitespace().next().context("du says nothing")?.parse::<f64>()? / 1_024.0)
+    Ok(told.split_whitespace().next().context("du printed nothing")?.parse::<f64>()? / 1_024.0)
 }

@@ -1,4 +1,4 @@
-//! Shell. A disk that is as slow as the volumes that clouds attach by network.
+//! Shell. Throttles a local disk to imitate a network-attached cloud volume.
 
 use std::fs;
 use std::num::NonZeroU32;
@@ -7,26 +7,28 @@ use std::path::Path;
 
 use anyhow::Context;
 
-/// Of the control group of everything; the journals of file systems are written there, too.
+/// The root cgroup's write limit, which also covers file system journal writes.
 const BOUND: &str = "/sys/fs/cgroup/blkio/blkio.throttle.write_iops_device";
 
-/// As fast as before when this is dropped.
+/// Guard that removes the throttle when dropped.
 pub(super) struct Slowed {
     device: String,
 }
 
 impl Slowed {
-    /// Bounds how many writes a second the disk below a directory takes.
+    /// Limits the write IOPS of the disk that holds `directory`.
     pub(super) fn to(writes: NonZeroU32, directory: &Path) -> anyhow::Result<Self> {
         let device = fs::metadata(directory)?.dev();
         let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
         fs::write(BOUND, format!("{device} {writes}")).with_context(|| {
             format!(
-                "cannot slow the disk {device} by {BOUND}; it needs root, cgroup v1, and a file \
+                "cannot throttle disk {device} via {BOUND}; this needs root, cgroup v1, and a file \
                      system on a disk without partitions"
             )
         })?;
-        println!("if this is killed, the disk stays slow until: echo '{device} 0' > {BOUND}");
+        println!(
+            "if this process is killed, unthrottle the disk with: echo '{device} 0' > {BOUND}"
+        );
         Ok(Self { device })
     }
 }
@@ -34,7 +36,7 @@ impl Slowed {
 impl Drop for Slowed {
     fn drop(&mut self) {
         if let Err(error) = fs::write(BOUND, format!("{} 0", self.device)) {
-            println!("the disk {} is still slow: {error}", self.device);
+            println!("disk {} is still throttled: {error}", self.device);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Shell. A cluster of three etcds, and a client that sends Put over gRPC.
+//! Shell. Starts a three-member etcd cluster, and provides a minimal gRPC client for Put.
 
 pub(crate) mod frames;
 
@@ -16,7 +16,7 @@ use frames::Head;
 const ELECTED_WITHIN: Duration = Duration::from_secs(60);
 const ANSWERS_WITHIN: Duration = Duration::from_secs(20);
 
-/// Three members with default settings.
+/// Starts three members with default settings.
 pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
     let ports: [u16; 6] = free_ports()?;
     let (clients, peers) = ports.split_at(3);
@@ -37,10 +37,10 @@ pub(crate) fn members(directory: &Path) -> anyhow::Result<Vec<Server>> {
     Ok(members)
 }
 
-/// Which of these ports is the leader's. Others would pass each Put on.
+/// Waits for an election and returns the leader's port. Followers would forward each Put.
 pub(crate) fn leader(ports: &[u16]) -> anyhow::Result<u16> {
     let mut leader = None;
-    wait_until("a leader of etcd", ELECTED_WITHIN, || {
+    wait_until("an etcd leader", ELECTED_WITHIN, || {
         leader = ports.iter().copied().find(|port| leads(*port).unwrap_or(false));
         Ok(leader.is_some())
     })?;
@@ -61,10 +61,10 @@ fn connect(port: u16) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// One connection.
+/// A gRPC connection to one member.
 pub(crate) struct Client {
     stream: BufReader<TcpStream>,
-    /// Acknowledgements go out with the next call: etcd pings after nearly every request.
+    /// Pending ACKs. They are sent with the next call, as etcd pings after nearly every request.
     unsent: Vec<u8>,
 }
 
@@ -74,7 +74,7 @@ impl Client {
         Ok(Self { stream: BufReader::new(stream), unsent: frames::greeting() })
     }
 
-    /// Sends so many calls as [`frames::put`] makes them, and waits until all have succeeded.
+    /// Sends `count` calls encoded by [`frames::put`] and waits until all have succeeded.
     pub(crate) fn call(&mut self, calls: &[u8], count: u32) -> anyhow::Result<()> {
         self.unsent.extend_from_slice(calls);
         self.stream.get_mut().write_all(&self.unsent)?;
@@ -82,7 +82,7 @@ impl Client {
         let (mut answered, mut ended) = (0, 0);
         while ended < count {
             let mut head = [0; 9];
-            self.stream.read_exact(&mut head).context("no answer from etcd")?;
+            self.stream.read_exact(&mut head).context("no response from etcd")?;
             let (head, length) = Head::parse(head);
             let mut payload = vec![0; length];
             self.stream.read_exact(&mut payload)?;
@@ -91,12 +91,12 @@ impl Client {
                 Head::End => ended += 1,
                 Head::Settings => self.unsent.extend(frames::settings_taken()),
                 Head::Ping => self.unsent.extend(frames::pong(&payload)),
-                Head::Reset => bail!("etcd breaks off: {}", payload.escape_ascii()),
+                Head::Reset => bail!("etcd reset the call: {}", payload.escape_ascii()),
                 Head::Other => {}
             }
         }
-        // A call that fails ends without a message.
-        ensure!(answered == count, "etcd has taken {answered} of {count} Puts");
+        // A failed call ends without a response message.
+        ensure!(answered == count, "etcd accepted {answered} of {count} Puts");
         Ok(())
     }
 }

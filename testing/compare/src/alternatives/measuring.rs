@@ -1,4 +1,4 @@
-//! Shell. Cells, measured by redis-benchmark on the sides of a comparison in turn.
+//! Shell. Measures each cell on all sides of a comparison in turn, mostly with redis-benchmark.
 
 use std::num::NonZeroU32;
 use std::thread::sleep;
@@ -19,46 +19,46 @@ use crate::redis_client::{read, write_all};
 use crate::rounds::Rounds;
 
 const PROGRAM: &str = "redis-benchmark";
-/// A trial that takes so long tells enough.
+/// Minimum duration for a trial run to give a usable estimate.
 const TRIAL_SECONDS: f64 = 0.15;
-/// How long one run may take; most of it is for a machine that is busy.
+/// Timeout for one run, generous enough for a busy machine.
 const RUN_WITHIN: Duration = Duration::from_secs(1_800);
 const LOADED_WITHIN: Duration = Duration::from_secs(10);
-/// Connections that SET beside the GETs that are measured, and how long before.
+/// Number of background SET connections, and their head start on the measured GETs.
 const CONNECTIONS_BESIDE: u32 = 8;
 const START_BESIDE: Duration = Duration::from_millis(300);
-/// As many keys are read before a measurement to see that they are there.
+/// Number of keys sampled to verify the preload.
 const KEYS_READ: u64 = 1_000;
 
-/// How cells are measured.
+/// Options that select the cells and how long to measure them.
 #[derive(Debug, Args)]
 pub(crate) struct Measuring {
-    /// Rounds of each cell
+    /// Rounds per cell
     #[arg(long, value_name = "N", default_value = "5")]
     rounds: NonZeroU32,
-    /// About how long a round takes; the number of requests follows from a trial on each side
+    /// Approximate duration of a round; a trial run on each side sets the number of requests
     #[arg(long, value_name = "S", default_value = "2")]
     seconds: NonZeroU32,
-    /// This cell instead of all: KIND,CONNECTIONS,PIPELINE,BYTES, as set,50,16,256
+    /// Measure only this cell: KIND,CONNECTIONS,PIPELINE,BYTES, e.g. set,50,16,256
     ///
-    /// Kinds are set, get, get-beside-set: GETs, while 8 more connections SET; and the scripts
-    /// release, of a lock, and bucket, of tokens; and multi: transactions of SET and GET, which
-    /// nutcracker does not have; and safe-set: a SET that another copy has as well. May be
+    /// The kinds are set, get, get-beside-set (GET while 8 more connections SET), release (a lock
+    /// release script), bucket (a token bucket script), multi (a transaction of SET and GET, which
+    /// nutcracker does not support) and safe-set (a SET acknowledged by a second replica). May be
     /// repeated.
     #[arg(long = "cell", value_name = "CELL")]
     cells: Vec<Cell>,
 }
 
-/// What is compared: how it is reached, and its processes.
+/// A system under test: how to reach it, and which processes belong to it.
 #[derive(Clone)]
 pub(crate) struct Side {
     pub(crate) name: &'static str,
     pub(crate) port: u16,
     pub(crate) protocol: Protocol,
-    /// In front of the servers.
+    /// PIDs of the router or proxy.
     pub(crate) front: Vec<u32>,
     pub(crate) servers: Vec<u32>,
-    /// Where its scripts have to be loaded.
+    /// Ports on which scripts must be loaded.
     pub(crate) script_ports: Vec<u16>,
 }
 
@@ -87,14 +87,14 @@ impl Side {
 }
 
 impl Measuring {
-    /// With these cells, unless some are given.
+    /// Returns these options with `cells` as the default selection.
     pub(crate) fn by_default(&self, cells: &[Cell]) -> Self {
         let cells = if self.cells.is_empty() { cells } else { &self.cells };
         Self { cells: cells.to_vec(), ..*self }
     }
 
-    /// Measures the cells. Before those of a value size every key gets a value of that size; a cell
-    /// that fails is told and does not keep the others from being measured.
+    /// Measures the cells, reloading all keys for each value size. A failed cell is recorded and
+    /// does not stop the run.
     pub(crate) fn run(
         &self,
         sides: &[Side],
@@ -113,7 +113,7 @@ impl Measuring {
                 let owners = match &side.protocol {
                     Protocol::Plain => Owners::of(&[side.port]),
                     Protocol::Wait { masters } => Owners::of(masters),
-                    // It is never read, and adds a revision whether a key is there or not.
+                    // etcd is never read, and a Put adds a revision whether or not the key exists.
                     Protocol::Etcd { .. } => continue,
                 };
                 write_all(&owners, setup.keys, *value_bytes).context(side.name)?;
@@ -155,7 +155,7 @@ impl Measuring {
     }
 }
 
-/// About how many requests a second there are.
+/// Estimates a side's throughput in requests per second.
 fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
     let mut requests = (4 * cell.at_once()).max(1_000);
     loop {
@@ -167,7 +167,7 @@ fn trial(cell: &Cell, side: &Side, setup: &Setup<'_>) -> anyhow::Result<f64> {
     }
 }
 
-/// One round of a side, with what all processes have used meanwhile.
+/// Measures one round on one side, including the CPU time of all processes.
 fn sample(
     cell: &Cell,
     side: &Side,
@@ -195,7 +195,7 @@ fn sample(
     })
 }
 
-/// Has a side know a script; its name.
+/// Loads a script on a side and returns its SHA-1.
 fn load(side: &Side, text: &str) -> anyhow::Result<String> {
     let mut name = String::new();
     for port in &side.script_ports {
@@ -206,12 +206,12 @@ fn load(side: &Side, text: &str) -> anyhow::Result<String> {
     Ok(name)
 }
 
-/// Whether our own client sends it.
+/// Whether the workload needs the built-in client instead of redis-benchmark.
 fn is_own(kind: Kind) -> bool {
     matches!(kind, Kind::Multi | Kind::SafeSet)
 }
 
-/// What the client says, and its processor time in seconds.
+/// Runs the benchmark client. Returns its results and its CPU time in seconds.
 fn benchmark(
     cell: &Cell,
     side: &Side,
@@ -227,7 +227,7 @@ fn benchmark(
     }
     let _beside = if cell.kind == Kind::GetBesideSet {
         let sets = Cell { kind: Kind::Set, connections: CONNECTIONS_BESIDE, ..*cell };
-        // It begins anew when it has done as many as it can count.
+        // `-l` restarts the benchmark when it reaches its maximum request count.
         let words =
             "-l ".to_owned() + &arguments(&sets, side.port, i32::MAX as u64, setup.keys, "");
         let sets = Process::start("beside", setup.directory, PROGRAM, words.split(' '))?;

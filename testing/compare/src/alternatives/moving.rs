@@ -1,6 +1,6 @@
-//! Shell. Moving data from three servers to four: ringkv beside a Redis Cluster whose fourth master
-//! is there and empty. Each move starts with new clusters on both sides and ends with the command
-//! that was given for it; that of ringkv starts the new server besides.
+//! Shell. The rebalance benchmark: grows ringkv from three shards to four, and reshards a Redis
+//! Cluster onto an empty fourth master. Each round uses fresh clusters and times the command until
+//! it returns. ringkv's time includes starting the new shard; the Redis master is already running.
 
 pub(crate) mod results;
 
@@ -21,34 +21,34 @@ use crate::rounds::Rounds;
 use crate::traffic::during;
 use results::{Move, Moves};
 
-/// Servers before the move.
+/// Shard count before the rebalance.
 const SERVERS: usize = 3;
 const MOVED_WITHIN: Duration = Duration::from_secs(1_800);
-/// How long a Redis Cluster may take to agree.
+/// Timeout for the Redis Cluster topology to converge.
 const AGREES_WITHIN: Duration = Duration::from_secs(60);
-/// How long a side is left alone after its keys are written.
+/// Idle time after the preload.
 const SETTLES: Duration = Duration::from_secs(1);
-/// How long clients are served before the move, for comparison: stores compact every few seconds.
+/// Duration of the baseline load. It must span several compactions, which run every few seconds.
 const SERVED_BEFORE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Args)]
 pub(crate) struct Moving {
-    /// Rounds of each size of values, without a load and with one
+    /// Rounds per value size, both idle and under load
     #[arg(long, value_name = "N", default_value = "3")]
     rounds: NonZeroU32,
-    /// Sizes of values
+    /// Value sizes
     #[arg(long = "value", value_name = "BYTES", default_values_t = [100, 1_024])]
     values: Vec<u32>,
-    /// When a write is answered
+    /// When a write is acknowledged
     #[arg(long, default_value = "everysec")]
     durability: Durability,
-    /// Run ringkv's router and each of its servers in a process of its own, not all in one
+    /// Run ringkv's router and shards as separate processes
     #[arg(long)]
     apart: bool,
 }
 
 impl Moving {
-    /// Measures each size, without and with a load.
+    /// Measures each value size, idle and under load.
     pub(crate) fn run(&self, setup: &Setup<'_>, findings: &mut Findings) -> anyhow::Result<()> {
         let sides: [fn(&Task<'_>) -> _; 2] = [|task| task.ringkv(), |task| task.redis()];
         for value_bytes in self.values.iter().copied() {
@@ -68,7 +68,7 @@ impl Moving {
     }
 }
 
-/// One move.
+/// The parameters of one rebalance.
 struct Task<'a> {
     moving: &'a Moving,
     setup: Setup<'a>,
@@ -113,12 +113,12 @@ impl Task<'_> {
         let reshard = || redis_cluster(&reshard, MOVED_WITHIN);
         let moved = self.run("redis", &Owners::of(full), reshard, || pids(&masters))?;
         let keys: u64 = Connection::open(*empty)?.run("DBSIZE")?.parse()?;
-        ensure!(keys > 0, "redis-cli --cluster reshard has moved nothing");
+        ensure!(keys > 0, "redis-cli --cluster reshard moved no keys");
         Ok(Move { keys, bytes: keys * (KEY_BYTES + u64::from(self.value_bytes)), ..moved })
     }
 
-    /// Writes the keys and moves them, with traffic if there shall be any. What has moved is not
-    /// known yet.
+    /// Preloads the keys and times `action`, under load if requested. The caller fills in the
+    /// amount of data moved.
     fn run(
         &self,
         side: &'static str,
@@ -155,10 +155,10 @@ fn redis_cluster(words: &str, within: Duration) -> anyhow::Result<()> {
     output_of(&mut command).map(drop)
 }
 
-/// Waits until each of these serves every slot and knows all of them.
+/// Waits until every master reports full slot coverage and sees all the others.
 fn wait_for_agreement(masters: &[u16]) -> anyhow::Result<()> {
     let known = format!("cluster_known_nodes:{}\r\n", masters.len());
-    wait_until("a Redis Cluster that agrees", AGREES_WITHIN, || {
+    wait_until("the Redis Cluster to converge", AGREES_WITHIN, || {
         for port in masters {
             let info = Connection::open(*port)?.run("CLUSTER INFO")?;
             if !info.contains("cluster_state:ok") || !info.contains(&known) {

@@ -1,5 +1,5 @@
-//! Shell. The whole path: ringkv with its servers, beside nutcracker with as many redis-servers,
-//! and beside a single redis-server with nothing before it, in the same durability.
+//! Shell. The end-to-end benchmark: a ringkv cluster against nutcracker with the same number of
+//! redis-servers, and against a single redis-server, all in the same durability mode.
 
 use std::path::PathBuf;
 
@@ -18,19 +18,19 @@ const SERVERS: usize = 5;
 pub(crate) struct WholePath {
     #[command(flatten)]
     measuring: Measuring,
-    /// This durability instead of both
+    /// Measure only this durability mode
     #[arg(long)]
     durability: Option<Durability>,
-    /// Run ringkv's router and each of its servers in a process of its own, not all in one
+    /// Run ringkv's router and shards as separate processes
     #[arg(long)]
     apart: bool,
-    /// Measure beside this other ringkv, in the place of nutcracker and Redis
+    /// Compare against this ringkv binary instead of nutcracker and Redis
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
 }
 
 impl WholePath {
-    /// Measures every cell in every durability.
+    /// Measures every cell in each selected durability mode.
     pub(crate) fn run(&self, setup: &Setup<'_>, findings: &mut Findings) -> anyhow::Result<()> {
         for durability in [Durability::Everysec, Durability::Always] {
             if self.durability.is_some_and(|only| only != durability) {

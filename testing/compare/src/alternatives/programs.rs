@@ -1,4 +1,4 @@
-//! Shell. redis-server and nutcracker, as they are started for a comparison.
+//! Shell. Starts redis-server and nutcracker for a comparison.
 
 use std::fs;
 use std::path::Path;
@@ -8,22 +8,22 @@ use super::cell::Durability;
 use crate::processes::{Process, free_ports};
 use crate::redis_client::answers;
 
-/// How long one may take from its start to its first answer.
+/// Timeout from process start to the first reply.
 const READY_WITHIN: Duration = Duration::from_secs(60);
 
 /// A running server or proxy.
 pub(crate) struct Server {
     pub(crate) process: Process,
-    /// Where clients connect.
+    /// The client port.
     pub(crate) port: u16,
 }
 
-/// Their processes.
+/// Returns the PIDs of `servers`.
 pub(crate) fn pids(servers: &[Server]) -> Vec<u32> {
     servers.iter().map(|server| server.process.id()).collect()
 }
 
-/// So many redis-servers; `more` are flags of each.
+/// Starts `count` redis-servers, passing the same extra flags to each.
 pub(crate) fn redis_servers(
     count: usize,
     directory: &Path,
@@ -43,8 +43,8 @@ pub(crate) fn redis_servers(
     (0..count).map(start).collect()
 }
 
-/// nutcracker before those servers. It knows them by name, so that who has which key does not
-/// depend on ports.
+/// Starts nutcracker in front of `servers`. They are given names so that key placement does not
+/// depend on their ports.
 pub(crate) fn nutcracker(directory: &Path, servers: &[Server]) -> anyhow::Result<Server> {
     let [port, stats] = free_ports()?;
     let mut config = format!(
@@ -60,7 +60,7 @@ pub(crate) fn nutcracker(directory: &Path, servers: &[Server]) -> anyhow::Result
     ready(Process::start("nutcracker", directory, "nutcracker", words.split(' '))?, port)
 }
 
-/// Waits until it answers.
+/// Waits until the process replies to PING.
 pub(crate) fn ready(mut process: Process, port: u16) -> anyhow::Result<Server> {
     process.wait_ready(READY_WITHIN, |_| answers(port))?;
     Ok(Server { process, port })

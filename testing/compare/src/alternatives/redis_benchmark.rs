@@ -1,4 +1,4 @@
-//! Pure. redis-benchmark: its command line, and what it prints.
+//! Pure. Builds redis-benchmark command lines and parses the output.
 
 use anyhow::{Context, ensure};
 use serde::Deserialize;
@@ -8,7 +8,7 @@ use super::cell::{Cell, Kind};
 const MIN_REQUESTS: u64 = 100;
 const MAX_REQUESTS: u64 = 50_000_000;
 
-/// What one run says.
+/// Throughput and latency of one run.
 #[derive(Clone, Copy, Debug, Deserialize, PartialEq)]
 pub(crate) struct Outcome {
     #[serde(rename = "rps")]
@@ -19,7 +19,7 @@ pub(crate) struct Outcome {
     pub(crate) p99_ms: f64,
 }
 
-/// The arguments for a cell on that port; `name` is that of its script.
+/// Builds the arguments for a cell. `name` is the SHA-1 of the cell's script, if any.
 pub(crate) fn arguments(cell: &Cell, port: u16, requests: u64, keys: u64, name: &str) -> String {
     let Cell { kind, connections, pipeline, value_bytes } = cell;
     let test = match kind.script() {
@@ -32,19 +32,19 @@ pub(crate) fn arguments(cell: &Cell, port: u16, requests: u64, keys: u64, name: 
     )
 }
 
-/// Reads the one line of figures below the line of names.
+/// Parses the single CSV record that follows the header.
 pub(crate) fn parse(text: &str) -> anyhow::Result<Outcome> {
     let lines = text.lines().filter(|line| line.starts_with('"'));
     let lines: String = lines.flat_map(|line| [line, "\n"]).collect();
     let mut outcomes = csv::Reader::from_reader(lines.as_bytes()).into_deserialize();
-    let outcome: Outcome = outcomes.next().context("redis-benchmark says nothing")??;
+    let outcome: Outcome = outcomes.next().context("redis-benchmark printed no result")??;
     let figures = [outcome.per_second, outcome.p50_ms, outcome.p99_ms];
-    ensure!(figures.iter().all(|it| it.is_finite() && *it >= 0.0), "it says {outcome:?}");
+    ensure!(figures.iter().all(|it| it.is_finite() && *it >= 0.0), "invalid result: {outcome:?}");
     Ok(outcome)
 }
 
-/// How many requests take about that long on the sides that were tried: the geometric mean, since
-/// all of them get the same number. It is a multiple of what is sent at once.
+/// Returns a request count that takes about `seconds`, as a multiple of the requests in flight. All
+/// sides get the same count, so it is based on the geometric mean of their rates.
 pub(crate) fn requests_for(seconds: f64, per_second: &[f64], cell: &Cell) -> u64 {
     let sum: f64 = per_second.iter().map(|rate| rate.ln()).sum();
     let wanted = (sum / per_second.len() as f64).exp() * seconds;
@@ -55,13 +55,13 @@ pub(crate) fn requests_for(seconds: f64, per_second: &[f64], cell: &Cell) -> u64
 mod tests {
     use super::*;
 
-    /// As redis-benchmark 7.0.15 has printed it.
+    /// Output captured from redis-benchmark 7.0.15.
     const SET: &str = "\"test\",\"rps\",\"avg_latency_ms\",\"min_latency_ms\",\"p50_latency_ms\",\
         \"p95_latency_ms\",\"p99_latency_ms\",\"max_latency_ms\"\n\
         \"SET\",\"79365.08\",\"0.452\",\"0.024\",\"0.287\",\"0.823\",\"3.583\",\"31.951\"\n";
 
     #[test]
-    fn figures_are_found_by_their_names() {
+    fn columns_are_parsed_by_name() {
         let expected = Outcome { per_second: 79_365.08, p50_ms: 0.287, p99_ms: 3.583 };
         let warned = format!("WARNING: Could not fetch server CONFIG\n{SET}");
         assert_eq!(parse(&warned).unwrap(), expected);
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cell_is_a_command_line() {
+    fn builds_the_command_line_for_a_cell() {
         let words = arguments(&"get-beside-set,1,16,256".parse().unwrap(), 7, 1_000, 99, "");
         assert!(words.ends_with("-c 1 -P 16 -d 256 -r 99 -n 1000 -t get"), "{words}");
         let words = arguments(&"release,1,1,16".parse().unwrap(), 7, 1_000, 99, "5e");

@@ -1,27 +1,27 @@
-//! Pure. What came of the cells of a comparison.
+//! Pure. Per-cell results of a comparison, their goals, and the table that presents them.
 
 use super::cell::{Cell, Durability, Kind};
 use crate::goals::{Figure, Goal};
 use crate::rounds::{Rounds, Spread};
 use crate::table::{markdown, number};
 
-/// From this share on the client has no time left: it may be what is measured.
+/// CPU utilization at which the client may be the bottleneck.
 const BUSY: f64 = 0.9;
 
-/// One round of one side.
+/// Measurements of one side in one round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sample {
     pub(crate) side: &'static str,
     pub(crate) per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
-    /// Seconds of processor time that what is in front of the servers has used.
+    /// CPU time used by the router or proxy.
     pub(crate) front_cpu_seconds: f64,
-    /// The same of the servers.
+    /// CPU time used by the shards or storage servers.
     pub(crate) servers_cpu_seconds: f64,
-    /// The share of one processor that all sides without load used meanwhile.
+    /// CPU used by all idle sides together, as a fraction of one core.
     pub(crate) idle_share: f64,
-    /// The share of one processor that the client used.
+    /// CPU used by the client, as a fraction of one core.
     pub(crate) client_share: f64,
 }
 
@@ -30,26 +30,26 @@ pub(crate) struct Sample {
 pub(crate) struct Row {
     pub(crate) durability: Durability,
     pub(crate) cell: Cell,
-    /// Where a comparison varies their number.
+    /// The shard count, if the comparison varies it.
     pub(crate) servers: Option<usize>,
-    /// Requests of each round.
+    /// Requests per round.
     pub(crate) requests: u64,
     pub(crate) rounds: Rounds<Sample>,
 }
 
 impl Row {
-    /// As people name it.
+    /// The row's display name.
     pub(crate) fn name(&self) -> String {
         let servers = self.servers.map(|servers| format!(", {servers} servers"));
         format!("{} {}{}", self.durability.name(), self.cell, servers.unwrap_or_default())
     }
 
-    /// The sides, from ours on.
+    /// Iterates over the index and name of each side, starting with ringkv.
     pub(crate) fn sides(&self) -> impl Iterator<Item = (usize, &'static str)> {
         (0..).map_while(|side| Some((side, self.rounds.of_side(side).next()?.side)))
     }
 
-    /// Ours by that side.
+    /// Ratio of ringkv's throughput to that of `side`.
     pub(crate) fn ratio(&self, side: usize) -> Spread {
         self.rounds.ratio(side, |sample| sample.per_second)
     }
@@ -64,7 +64,7 @@ impl Row {
         figures.collect()
     }
 
-    /// Sides that the client may have held back.
+    /// Lists the sides on which the client may have been the bottleneck.
     pub(crate) fn held_back(&self) -> Vec<String> {
         let is_busy = |side| self.rounds.median(side, |sample| sample.client_share) >= BUSY;
         let busy = self.sides().filter(|(side, _)| is_busy(*side));
@@ -73,7 +73,7 @@ impl Row {
 
     fn line(&self, side: usize, name: &str) -> [String; 8] {
         let median = |figure: fn(&Sample) -> f64| self.rounds.median(side, figure);
-        // Nobody counts the SETs beside, which take their part.
+        // The background SETs use CPU too but are not counted, so the cost per request is unknown.
         let is_known = self.cell.kind != Kind::GetBesideSet;
         let millions = if is_known { self.requests as f64 / 1e6 } else { f64::NAN };
         [
@@ -89,7 +89,7 @@ impl Row {
     }
 }
 
-/// All of them for people, a line for each side.
+/// Formats the results as a Markdown table with one row per side.
 pub(crate) fn table(rows: &[Row]) -> String {
     let heads = [
         "cell",
@@ -98,14 +98,14 @@ pub(crate) fn table(rows: &[Row]) -> String {
         "requests/s",
         "p50 ms",
         "p99 ms",
-        "CPU s of 1M requests: front",
-        "servers",
+        "CPU s per 1M requests: proxy",
+        "storage",
     ];
     let lines = rows.iter().flat_map(|row| row.sides().map(|(side, name)| row.line(side, name)));
     markdown(heads, &lines.collect::<Vec<_>>())
 }
 
-/// What the sides without load have used of a processor.
+/// CPU used by the idle sides across all samples, as a fraction of one core.
 pub(crate) fn idle_share(rows: &[Row]) -> Spread {
     let samples = rows.iter().flat_map(|row| row.rounds.all());
     Spread::of(samples.map(|sample| sample.idle_share))
@@ -118,7 +118,7 @@ mod tests {
     use super::*;
     use crate::goals::missed;
 
-    /// A round of two sides with these rates.
+    /// Builds a row with one round of two sides at the given rates.
     fn row(cell: &str, ours: f64, theirs: f64) -> Row {
         let sides = [("ringkv", ours, 0.4), ("nutcracker", theirs, 0.95)];
         let rounds =
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missed_or_in_doubt_is_told() {
+    fn reports_missed_goals_and_client_bottlenecks() {
         assert_eq!(missed(&row("set,1,1,16", 10.0, 10.0).goals()), Vec::<String>::new());
         let row = row("get,1,1,16", 9.0, 10.0);
         let expected = "everysec get,1,1,16, ringkv ÷ nutcracker: 0.90, goal at least 1.00";
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_a_line_for_each_side_with_its_cost_where_that_is_known() {
+    fn the_table_has_a_row_per_side_with_cpu_cost_if_known() {
         let rows = [row("set,50,1,16", 300.0, 100.0), row("get-beside-set,50,1,256", 1.0, 1.0)];
         let text = table(&rows);
         assert_eq!(text.lines().count(), 2 + 4, "{text}");

@@ -1,17 +1,17 @@
-//! Pure. How redis-servers pass for servers of ringkv towards a router.
+//! Pure. Makes redis-servers look like ringkv shards to a router.
 //!
-//! A router greets its servers by `RINGKV.HELLO` with six arguments, and asks by `RINGKV.WATCH 0`
-//! what they own. Here these are other names of MSET, which answers with a status, and of GETDEL,
-//! which answers with what is stored under the key 0. Later questions are errors; then the router
-//! keeps to what it was told, and asks again once a second.
+//! A router opens with `RINGKV.HELLO` and six arguments, then requests the shard's ranges with
+//! `RINGKV.WATCH 0`. Here those commands are aliases of MSET, which replies with a status, and of
+//! GETDEL, which returns the value stored under the key 0. Later requests fail, so the router keeps
+//! the ranges it received and retries once per second.
 
 use ring::{Placement, RangeMap, Ring, RingDocument};
 use serde_json::{Map, Value, json};
 
-/// Flags of a redis-server that answers like this.
+/// The redis-server flags that set up the aliases.
 pub(crate) const FLAGS: &str =
     "--rename-command MSET RINGKV.HELLO --rename-command GETDEL RINGKV.WATCH";
-/// Any cluster's name would do.
+/// An arbitrary cluster ID.
 const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
 const VIRTUAL_NODES: u16 = 100;
 
@@ -22,7 +22,7 @@ fn document(servers: usize) -> anyhow::Result<RingDocument> {
     Ok(document.bootstrapped())
 }
 
-/// What each of so many servers says that it owns.
+/// Returns the ownership view that each shard should report.
 pub(crate) fn claims(servers: usize) -> anyhow::Result<Vec<Value>> {
     let document = document(servers)?;
     let ring = Ring::from_document(&document)?;
@@ -42,7 +42,7 @@ pub(crate) fn claims(servers: usize) -> anyhow::Result<Vec<Value>> {
     Ok(claims.collect())
 }
 
-/// What a coordinator says of servers on these ports of this machine. They have nothing but RESP.
+/// Returns the coordinator's response for shards on these loopback ports. Only RESP is served.
 pub(crate) fn membership(ports: &[u16]) -> anyhow::Result<Value> {
     let document = document(ports.len())?;
     let servers = document.members.iter().zip(ports).map(|(member, port)| {
@@ -60,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_router_understands_it_and_every_key_has_an_owner() {
+    fn the_documents_parse_and_cover_the_whole_ring() {
         let membership: Membership =
             serde_json::from_value(membership(&[7, 8]).unwrap()).expect("a membership");
         assert_eq!(membership.servers["kv-1"].resp, "127.0.0.1:8");

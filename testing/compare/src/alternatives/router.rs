@@ -1,11 +1,10 @@
-//! Shell. What is in front of the servers alone: ringkv's router and nutcracker before the very
-//! same redis-servers, and one of these servers with nothing before it.
+//! Shell. The proxy benchmark: ringkv's router and nutcracker in front of the same redis-servers,
+//! and one of those servers without a proxy.
 //!
-//! Servers of ringkv refuse keys that their ring gives to others, so nutcracker, whose ring is
-//! another one, cannot stand before several of them. A redis-server refuses nothing, and the router
-//! takes it for a server of its own if it answers like one; see [`super::ring_of_redis`]. Each of
-//! the two in front keeps to a ring of its own and finds what it has written; the servers do the
-//! same work for both, in memory.
+//! ringkv shards reject keys they do not own, so they cannot back nutcracker, which uses a
+//! different hash ring. A redis-server accepts any key and can pose as a shard (see
+//! [`super::ring_of_redis`]). Each proxy reads back its own writes through its own ring, and the
+//! servers do the same in-memory work for both.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -25,17 +24,17 @@ use super::{Findings, Setup};
 use crate::processes::{Process, free_ports};
 use crate::redis_client::Connection;
 
-/// How long a question for news is held, since there are none.
+/// How long a long poll is held. The ring never changes.
 const HELD: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Args)]
 pub(crate) struct RouterAlone {
     #[command(flatten)]
     measuring: Measuring,
-    /// How many servers. With 1 all sides do the same work: a client of several has to choose
+    /// Number of redis-servers; the direct side uses only one, so with 1 all sides do the same work
     #[arg(long, value_name = "N", default_value = "5")]
     servers: NonZeroU16,
-    /// Threads of ringkv's router, of which nutcracker has 1 [default: one for each processor]
+    /// Threads of ringkv's router; nutcracker has 1 [default: one per CPU]
     #[arg(long, value_name = "N")]
     router_threads: Option<u16>,
 }
@@ -80,8 +79,8 @@ impl RouterAlone {
     }
 }
 
-/// A coordinator that tells a router of redis-servers on these ports, for as long as this program
-/// runs; its port.
+/// Starts a minimal coordinator that advertises the redis-servers on these ports until this process
+/// exits. Returns its port.
 fn coordinator(servers: &[u16]) -> anyhow::Result<u16> {
     let listener = TcpListener::bind(("127.0.0.1", 0)).context("no free port on 127.0.0.1")?;
     let port = listener.local_addr()?.port();
@@ -95,7 +94,7 @@ fn coordinator(servers: &[u16]) -> anyhow::Result<u16> {
             }
             let length = body.len();
             let head = format!("content-length: {length}\r\nconnection: close");
-            // Whoever is not answered asks again.
+            // The router retries if the response is lost.
             let _ = write!(stream, "HTTP/1.1 200 OK\r\n{head}\r\n\r\n{body}");
         }
     });

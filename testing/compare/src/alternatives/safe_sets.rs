@@ -1,5 +1,6 @@
-//! Shell. Writes that are answered when a second copy has them, as each side is asked for that.
-//! Requests are made before the clock starts, so the client costs all sides little, and the same.
+//! Shell. Benchmarks writes that are acknowledged once a second replica has them, using each
+//! system's own mechanism. Requests are encoded before timing starts, which keeps the client's
+//! overhead small and equal for all sides.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -13,19 +14,19 @@ use super::transactions::together;
 use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Owners, Random, command, key, value};
 
-/// Keys and values that a client sends at once.
+/// Key-value pairs that a client sends in one pipeline.
 type Batch = Vec<(String, Vec<u8>)>;
-/// Sends all its batches, and tells how long each took.
+/// Sends all of a client's batches and returns the latency of each.
 type Client = Box<dyn FnOnce() -> anyhow::Result<Vec<Duration>> + Send>;
 
-/// How a side is written to.
+/// How to write to a side.
 #[derive(Clone)]
 pub(crate) enum Protocol {
     /// SET.
     Plain,
-    /// SET and WAIT, to that one of these ports which has the key.
+    /// SET followed by WAIT, sent to the master that owns the key.
     Wait { masters: Vec<u16> },
-    /// Put, to that one of these ports which leads.
+    /// Put, sent to the leader among these ports.
     Etcd { members: Vec<u16> },
 }
 
@@ -61,7 +62,7 @@ pub(crate) fn benchmark(
     together(cell, clients?)
 }
 
-/// If it `waits`, each master gets one WAIT behind its part of a batch.
+/// Builds a RESP client. If `waits` is set, each master's part of a batch ends with one WAIT.
 fn of_redis(
     owners: &Owners,
     ports: &[u16],
@@ -102,7 +103,7 @@ fn of_redis(
 fn expect(connection: &mut Connection, one_of: &[&[u8]]) -> anyhow::Result<()> {
     let reply = connection.reply()?;
     let is_it = matches!(&reply, Ok(Some(reply)) if one_of.contains(&reply.as_slice()));
-    ensure!(is_it, "a write was answered {reply:?}");
+    ensure!(is_it, "unexpected reply to a write: {reply:?}");
     Ok(())
 }
 
@@ -112,7 +113,7 @@ fn of_etcd(port: u16, pipeline: u32, batches: Vec<Batch>) -> anyhow::Result<Clie
         let puts = batch.iter().zip(&mut calls);
         let puts = puts.map(|((key, value), call)| frames::put(call, key.as_bytes(), value));
         let (puts, max) = (puts.collect::<Vec<_>>().concat(), frames::MAX_BYTES);
-        ensure!(puts.len() <= max, "etcd is sent at most {max} bytes at once; take a smaller cell");
+        ensure!(puts.len() <= max, "etcd batches are limited to {max} bytes; use a smaller cell");
         Ok(puts)
     };
     let batches = batches.into_iter().map(encode).collect::<anyhow::Result<Vec<_>>>()?;

@@ -1,5 +1,5 @@
-//! Shell. What redis-benchmark does not send: transactions of MULTI, SET, GET and EXEC on two keys
-//! of one hash tag.
+//! Shell. Benchmarks transactions, which redis-benchmark cannot send: MULTI, SET, GET and EXEC on
+//! two keys with the same hash tag.
 
 use std::time::{Duration, Instant};
 use std::{process, thread};
@@ -13,7 +13,7 @@ use crate::redis_client::Connection;
 use crate::redis_client::protocol::{Random, command, key, value};
 use crate::traffic::percentile;
 
-/// Has each connection of the cell send its pipeline at once.
+/// Runs one pipelining client per connection of the cell.
 pub(crate) fn benchmark(
     cell: &Cell,
     port: u16,
@@ -24,8 +24,8 @@ pub(crate) fn benchmark(
     together(cell, (0..cell.connections.into()).map(client).collect())
 }
 
-/// Runs clients that tell how long each of their pipelines took; with their processor time in
-/// seconds.
+/// Runs the clients concurrently and aggregates the pipeline latencies that they return. Also
+/// returns their CPU time in seconds.
 pub(crate) fn together(
     cell: &Cell,
     clients: Vec<impl FnOnce() -> anyhow::Result<Vec<Duration>> + Send>,
@@ -67,7 +67,7 @@ fn client(
             for expected in expected {
                 let reply = connection.reply()?;
                 let is_it = matches!(&reply, Ok(Some(reply)) if expected == reply);
-                ensure!(is_it, "{key} was answered {reply:?}");
+                ensure!(is_it, "unexpected reply for {key}: {reply:?}");
             }
         }
         latencies.push(began.elapsed());
@@ -75,7 +75,7 @@ fn client(
     Ok(latencies)
 }
 
-/// What is sent for a key, and the answers.
+/// Returns the encoded transaction for a key and the expected replies.
 fn exchange(key: &str, value: &[u8]) -> (Vec<u8>, [Vec<u8>; 6]) {
     let copy = format!("{{{key}}}:copy");
     let set = command(&[b"SET", copy.as_bytes(), value]);

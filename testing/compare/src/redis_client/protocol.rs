@@ -1,13 +1,13 @@
-//! Pure. As much of RESP and of the Redis Cluster as the loads here speak, and what they write.
+//! Pure. The subset of RESP and Redis Cluster that the load generators use, and their test data.
 
 use crc::{CRC_16_XMODEM, Crc};
 
-/// Into so many slots a Redis Cluster divides its keys.
+/// Number of hash slots in a Redis Cluster.
 pub(crate) const SLOTS: u16 = 16_384;
-/// Bytes of a key.
+/// Length of a key returned by [`key`].
 pub(crate) const KEY_BYTES: u64 = 16;
 
-/// The bytes of a command.
+/// Encodes a command as a RESP array.
 pub(crate) fn command(words: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", words.len()).into_bytes();
     for word in words {
@@ -18,19 +18,19 @@ pub(crate) fn command(words: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// A key as redis-benchmark makes it.
+/// Returns a key in redis-benchmark's format.
 pub(crate) fn key(number: u64) -> String {
     format!("key:{number:012}")
 }
 
-/// A value that no compression makes smaller, and that is the same for the same number.
+/// Returns an incompressible value determined by `number`.
 pub(crate) fn value(number: u64, bytes: u32) -> Vec<u8> {
     let mut random = Random(number);
     let words = (0..bytes.div_ceil(8)).flat_map(|_| random.next().to_le_bytes());
     words.take(bytes as usize).collect()
 }
 
-/// Numbers that look random, another row of them for each seed: SplitMix64.
+/// A seeded SplitMix64 pseudorandom number generator.
 pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
@@ -42,12 +42,12 @@ impl Random {
     }
 }
 
-/// Who has which slot: the masters of a Redis Cluster by their ports, or one port for everything.
+/// Maps each hash slot to the port of its Redis Cluster master, or all slots to a single port.
 #[derive(Clone, Debug)]
 pub(crate) struct Owners(Vec<u16>);
 
 impl Owners {
-    /// Masters that share all slots as `redis-cli --cluster create` does it.
+    /// Divides the slots among `masters` as `redis-cli --cluster create` does.
     pub(crate) fn of(masters: &[u16]) -> Self {
         let share = f64::from(SLOTS) / masters.len() as f64;
         let first = |master: usize| (master as f64 * share).round() as usize;
@@ -56,12 +56,12 @@ impl Owners {
         Self(slots.collect())
     }
 
-    /// The port for a key.
+    /// Returns the port that serves `key`.
     pub(crate) fn port(&self, key: &str) -> u16 {
         self.0.get(usize::from(slot_of(key.as_bytes()))).copied().unwrap_or_default()
     }
 
-    /// Every port.
+    /// Returns the distinct ports.
     pub(crate) fn ports(&self) -> Vec<u16> {
         let mut ports = self.0.clone();
         ports.sort_unstable();
@@ -69,7 +69,7 @@ impl Owners {
         ports
     }
 
-    /// The slot has another owner.
+    /// Records a slot's new owner.
     pub(crate) fn learn(&mut self, slot: u16, port: u16) {
         if let Some(owner) = self.0.get_mut(usize::from(slot)) {
             *owner = port;
@@ -77,22 +77,22 @@ impl Owners {
     }
 }
 
-/// The slot of a key without braces.
+/// Computes a key's hash slot. Hash tags are not supported.
 fn slot_of(key: &[u8]) -> u16 {
     Crc::<u16>::new(&CRC_16_XMODEM).checksum(key) % SLOTS
 }
 
-/// Where a server of a Redis Cluster sends a client on to.
+/// A Redis Cluster redirection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Redirection {
-    /// For good: the slot, and the port of its owner.
+    /// Permanent: the slot and the port of its new owner.
     Moved(u16, u16),
-    /// Once, with ASKING before the command.
+    /// For one command, which must be preceded by ASKING.
     Ask(u16),
 }
 
 impl Redirection {
-    /// Reads an error; `None` if it sends nobody anywhere.
+    /// Parses an error reply. Returns `None` if it is not a redirection.
     pub(crate) fn parse(error: &str) -> Option<Self> {
         let mut words = error.split(' ');
         let (code, slot) = (words.next()?, words.next()?.parse().ok()?);
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_those_of_the_benchmark_and_values_depend_on_their_number() {
+    fn keys_match_redis_benchmark_and_values_are_deterministic() {
         assert_eq!(key(42), "key:000000000042");
         assert_eq!(key(42).len() as u64, KEY_BYTES);
         assert_eq!((value(7, 99), value(7, 99).len()), (value(7, 99), 99));
@@ -123,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn slots_are_those_of_the_specification_and_shared_evenly() {
+    fn slots_match_the_specification_and_are_divided_evenly() {
         assert_eq!(slot_of(b"123456789"), 0x31c3);
         assert_eq!(slot_of(b"foo"), 12_182);
         let mut owners = Owners::of(&[1, 2, 3]);
@@ -136,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn redirections_are_told_from_other_errors() {
+    fn redirections_are_distinguished_from_other_errors() {
         for (error, expected) in [
             ("MOVED 3999 127.0.0.1:6381", Some(Redirection::Moved(3_999, 6_381))),
             ("ASK 3999 127.0.0.1:6381", Some(Redirection::Ask(6_381))),

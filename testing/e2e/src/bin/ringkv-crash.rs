@@ -1,4 +1,4 @@
-//! Shell. The storage crash tests as a program: see [`e2e::crash`].
+//! Shell. Command-line runner for the storage crash tests in [`e2e::crash`].
 
 use std::fmt::Display;
 use std::path::Path;
@@ -9,32 +9,32 @@ use e2e::crash::campaign::{self, Blow, Plan};
 use e2e::crash::{Progress, damage, faults};
 use e2e::scenario;
 
-/// Kills servers, takes their power, damages their files and fails their system calls; checks that
-/// nothing that was acknowledged is lost. Needs the program `ringkv`: RINGKV_BIN.
+/// Kills shards, cuts their power, corrupts their files and fails their system calls, then checks
+/// that no acknowledged write was lost. RINGKV_BIN must name the `ringkv` binary.
 #[derive(Parser)]
 struct Arguments {
-    /// How often a server under load is killed, half of it with each durability.
+    /// Number of kills under load, split evenly between the durability modes.
     #[arg(long, default_value_t = 0)]
     kills: u32,
-    /// How often a server under load loses its power, half of it with each durability.
+    /// Number of power losses under load, split evenly between the durability modes.
     #[arg(long, default_value_t = 0)]
     power_losses: u32,
-    /// How many damages to files, cut short or with a bit flipped.
+    /// Number of file corruptions, each a truncation or a bit flip.
     #[arg(long, default_value_t = 0)]
     damages: u32,
-    /// How many bits to flip, one at a time, in files of a stopped server. Needs no program.
+    /// Number of single bit flips in a stopped shard's files. Does not need the binary.
     #[arg(long, default_value_t = 0)]
     flips: u32,
-    /// How many failing system calls of a fixed workload, chosen by chance.
+    /// Number of randomly chosen system call failures to inject into a fixed workload.
     #[arg(long, default_value_t = 0)]
     faults: usize,
-    /// Every failing system call of that workload.
+    /// Inject every possible system call failure into that workload.
     #[arg(long)]
     all_faults: bool,
-    /// Where the choices begin.
+    /// Random seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Fail where something cannot run here.
+    /// Fail instead of skipping tests that cannot run on this machine.
     #[arg(long)]
     require_all: bool,
 }
@@ -65,7 +65,7 @@ fn main() -> anyhow::Result<()> {
     })
 }
 
-/// Runs a part in a directory of its own, and tells what came of it.
+/// Runs one group of tests in a temporary directory and prints its summary.
 fn part<T: Display>(
     arguments: &Arguments,
     name: &str,
@@ -77,7 +77,7 @@ fn part<T: Display>(
     }
     let mut directory = tempfile::Builder::new().prefix("ringkv-crash-").tempdir()?;
     let outcome = scenario(run(directory.path(), &mut Progress::start()));
-    // What has failed can be looked at.
+    // Keep the files of a failed run for inspection.
     directory.disable_cleanup(outcome.is_err());
     let summary = outcome.with_context(|| format!("{name}; see {}", directory.path().display()))?;
     match summary {

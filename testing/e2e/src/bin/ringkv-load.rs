@@ -1,4 +1,4 @@
-//! Shell. The load of the end-to-end tests, as a program for a pod: see [`e2e::load`].
+//! Shell. Runs the end-to-end load generator, [`e2e::load`], in a pod.
 
 use anyhow::ensure;
 use clap::Parser;
@@ -6,12 +6,12 @@ use e2e::load::{self, Options};
 use e2e::process::{Signal, send};
 use e2e::scenario;
 
-/// Writes unique values through a router and reads them back; prints a verdict at the end.
+/// Writes unique values through a router, reads them back, and prints a final report.
 #[derive(Parser)]
 struct Arguments {
     #[command(flatten)]
     options: Options,
-    /// Ask the load that runs as process 1, in the same container, to end.
+    /// Stop the load generator that runs as PID 1 in this container.
     #[arg(long)]
     stop: bool,
 }

@@ -1,4 +1,4 @@
-//! Shell. Tortures real clusters and judges every key: see [`e2e::torture`].
+//! Shell. Command-line runner for [`e2e::torture`], which injects faults and checks every key.
 
 fn main() -> anyhow::Result<()> {
     shell::panic::abort_on_panic();

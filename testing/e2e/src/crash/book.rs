@@ -1,8 +1,8 @@
-//! Pure. What the writers of some keys know: which states each key had, and which of them were
-//! acknowledged; and what of that a crash may take away.
+//! Pure. The oracle for the crash tests. Records each key's writes and their acknowledgements, and
+//! decides which of them a crash is allowed to lose.
 //!
-//! A key has one writer, which has at most one write to it on the way, so the states of a key are
-//! a sequence. Every state differs from all earlier ones of its key, save for absence.
+//! Each key has one writer with at most one write in flight, so its states form a sequence. Apart
+//! from absence, a key never has the same state twice.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -11,9 +11,9 @@ use std::ops::AddAssign;
 /// The state of a key as a client sees it.
 #[derive(Clone, PartialEq, Eq)]
 pub(super) enum State {
-    /// There is no such key.
+    /// The key does not exist.
     Absent,
-    /// A value, and whether it expires some day.
+    /// A value, and whether it has a TTL.
     Value { bytes: Vec<u8>, expires: bool },
 }
 
@@ -31,45 +31,45 @@ impl fmt::Debug for State {
     }
 }
 
-/// One write to a key, and the state that it leaves.
+/// One write to a key, and the resulting state.
 #[derive(Clone, Debug)]
 struct Step {
     state: State,
-    /// Which server was asked.
+    /// Index of the shard that the write was sent to.
     server: usize,
-    /// When it was sent, in nanoseconds of one clock.
+    /// Send time in nanoseconds, on the clock shared by all writers.
     sent: u64,
-    /// When it was acknowledged; `None` where nobody knows whether it was applied.
+    /// Acknowledgement time, or `None` if the outcome is unknown.
     acknowledged: Option<u64>,
 }
 
-/// What one key went through since it was last looked at in peace.
+/// The writes to one key since the last check.
 #[derive(Clone, Debug)]
 struct Page {
-    /// Known to be on disk.
+    /// The state at the last check, known to be durable.
     certain: State,
     steps: Vec<Step>,
-    /// Whether the last step is on its way.
+    /// Whether the last write is in flight.
     is_open: bool,
 }
 
-/// What a server that lost its power may have lost.
+/// The window of writes that a shard may lose in a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Loss {
-    /// Which server.
+    /// Index of the shard.
     pub(super) server: usize,
-    /// Writes that were acknowledged before this time must be there.
+    /// Writes acknowledged before this time must survive.
     pub(super) kept_until: u64,
 }
 
-/// What was found on a look at all keys after a crash.
+/// Write counts from checking all keys after a crash.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Found {
-    /// Acknowledged writes that had to be there and are.
+    /// Acknowledged writes that survived.
     pub(super) kept: u64,
-    /// Acknowledged writes that were lost, and were allowed to be.
+    /// Acknowledged writes that were lost within the permitted window.
     pub(super) lost: u64,
-    /// Writes without an answer that turned out to be applied, and not to be.
+    /// Unacknowledged writes, by whether they turned out to be applied.
     pub(super) applied: u64,
     pub(super) not_applied: u64,
 }
@@ -83,7 +83,7 @@ impl AddAssign for Found {
     }
 }
 
-/// The keys of some writers.
+/// The write history of a set of keys.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Book {
     pages: BTreeMap<String, Page>,
@@ -95,18 +95,17 @@ impl Book {
         self.pages.insert(key, Page { certain: State::Absent, steps: Vec::new(), is_open: false });
     }
 
-    /// Every key.
     pub(super) fn keys(&self) -> impl Iterator<Item = &str> {
         self.pages.keys().map(String::as_str)
     }
 
-    /// How many keys exist, where nothing is on its way.
+    /// Counts the keys that exist and have no write in flight.
     pub(super) fn n_present(&self) -> usize {
         let known = self.pages.keys().filter_map(|key| self.known(key));
         known.filter(|state| **state != State::Absent).count()
     }
 
-    /// The state of a key; `None` where a write may or may not have been applied.
+    /// Returns a key's current state, or `None` if the outcome of its last write is unknown.
     pub(super) fn known(&self, key: &str) -> Option<&State> {
         let page = self.pages.get(key)?;
         if page.is_open {
@@ -115,7 +114,7 @@ impl Book {
         Some(page.steps.last().map_or(&page.certain, |step| &step.state))
     }
 
-    /// Whether a key ever had this state, as far as the book goes back.
+    /// Whether the key has had this state since the last check.
     pub(super) fn had(&self, key: &str, state: &State) -> bool {
         let page = self.pages.get(key);
         page.is_some_and(|page| {
@@ -123,7 +122,7 @@ impl Book {
         })
     }
 
-    /// A write is sent, which would leave the key in this state.
+    /// Records that a write was sent that would leave the key in `state`.
     pub(super) fn sent(&mut self, key: &str, state: State, server: usize, now: u64) {
         if let Some(page) = self.pages.get_mut(key) {
             page.steps.push(Step { state, server, sent: now, acknowledged: None });
@@ -131,7 +130,7 @@ impl Book {
         }
     }
 
-    /// The write that was sent last is acknowledged.
+    /// Records that the key's last write was acknowledged.
     pub(super) fn acknowledged(&mut self, key: &str, now: u64) {
         if let Some(page) = self.pages.get_mut(key)
             && let Some(step) = page.steps.last_mut()
@@ -141,7 +140,7 @@ impl Book {
         }
     }
 
-    /// The write that was sent last is refused, with the promise that it was not applied.
+    /// Records that the key's last write was refused, which guarantees that it was not applied.
     pub(super) fn refused(&mut self, key: &str) {
         if let Some(page) = self.pages.get_mut(key) {
             page.steps.pop();
@@ -149,9 +148,9 @@ impl Book {
         }
     }
 
-    /// Compares what is there after a crash with what has to be, and begins anew from it. Fails
-    /// where acknowledged writes are lost that must not be, or something is there that nobody wrote
-    /// or that was refused.
+    /// Checks the state read after a crash against the history, then makes it the new baseline.
+    /// Fails if an acknowledged write was lost outside `losses` or before a surviving write, or if
+    /// a key holds a value that was never written or was refused.
     pub(super) fn check(
         &mut self,
         seen: &BTreeMap<String, State>,
@@ -159,12 +158,12 @@ impl Book {
     ) -> Result<Found, String> {
         let mut found = Found::default();
         let mut lost = Vec::new();
-        // Of each server that lost something: when the latest write that is there was sent.
+        // For each shard, the send time and key of the latest write that certainly survived.
         let mut latest: BTreeMap<usize, (u64, String)> = BTreeMap::new();
         for (key, page) in &self.pages {
             let state = seen.get(key).ok_or_else(|| format!("{key} was not read"))?;
             let (n_sure, n_there) = n_there(page, state).ok_or_else(|| {
-                format!("{key} is {state:?}, which is none of its states: {page:?}")
+                format!("{key} is {state:?}, which matches no state in its history: {page:?}")
             })?;
             let (there, gone) = page.steps.split_at(n_there);
             for (index, step) in there.iter().enumerate() {
@@ -209,8 +208,8 @@ impl Book {
     }
 }
 
-/// How many of the steps must have happened if the key has this state, and how many may have: a key
-/// that is absent may never have been there, or have been removed again.
+/// Returns the minimum and maximum number of applied writes that explain `state`. They can differ
+/// because an absent key may never have been written, or may have been deleted again.
 fn n_there(page: &Page, state: &State) -> Option<(usize, usize)> {
     let states = || std::iter::once(&page.certain).chain(page.steps.iter().map(|step| &step.state));
     let least = states().position(|known| known == state)?;

@@ -1,5 +1,5 @@
-//! Shell. Two servers under load lose their process or their power again and again, some of them in
-//! the middle of a handoff; after each time everything is held against what clients were told.
+//! Shell. Repeatedly kills two shards under load or cuts their power, sometimes during a handoff.
+//! After each crash, every key is checked against the replies that its client received.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,47 +16,47 @@ use super::writer::{Shared, Writer, read_all};
 use crate::disk::PoweredDisk;
 use crate::random::Random;
 
-/// How many clients write, and how many keys each of them has.
+/// Number of writers, and keys per writer.
 const WRITERS: u32 = 6;
 const KEYS_A_WRITER: u32 = 48;
-/// After so many crashes both servers come to rest, and every disk is counted.
+/// Number of crashes between checks that the shards settle and store exactly the expected keys.
 const REST_EVERY: u32 = 10;
-/// With `everysec` a power loss may take this much: a second, and the time that an
-/// fsync takes on a busy machine.
+/// Window of writes that a power loss may lose with `everysec`: one second, plus the duration of an
+/// fsync on a busy machine.
 const LOSS_WINDOW: Duration = Duration::from_millis(2_000);
-/// Of so many power losses with `everysec` one comes after a longer time than the window.
+/// With `everysec`, one in this many power losses follows a run longer than the loss window.
 const LONG_EVERY: u32 = 4;
 
-/// What is taken from a server.
+/// How a shard is crashed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Blow {
-    /// Its process: SIGKILL.
+    /// Kill its process with SIGKILL.
     Kill,
-    /// The power of its disk, and its process.
+    /// Cut the power to its disk and kill its process.
     PowerLoss,
 }
 
-/// What to do.
+/// The parameters of a campaign.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
-    /// How often.
+    /// Number of crash cycles.
     pub count: u32,
-    /// Where the choices begin.
+    /// Random seed.
     pub seed: u64,
     /// `always` or `everysec`.
     pub durability: &'static str,
-    /// What happens to the servers.
+    /// How the shards are crashed.
     pub blow: Blow,
 }
 
-/// What happened and what was found.
+/// Statistics of a campaign.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Crashes of a server, and how many of them were of both at once.
+    /// Number of shard crashes, and of cycles that crashed both shards.
     crashes: usize,
     of_both: u32,
     handoffs: u32,
-    /// Which sides of a handoff crashed servers were, and how often.
+    /// Number of crashes by the shard's handoff role and phase.
     sides: BTreeMap<String, u32>,
     found: Found,
 }
@@ -68,16 +68,16 @@ impl fmt::Display for Summary {
         write!(
             f,
             "{crashes} crashes ({of_both} of both at once), {handoffs} handoffs; crashed as \
-             {sides:?}. Of the acknowledged writes {kept} are there, {lost} were lost within the \
-             window; of those without an answer {applied} are, {not_applied} are not"
+             {sides:?}. Acknowledged writes: {kept} survived, {lost} were lost within the \
+             window. Unacknowledged writes: {applied} applied, {not_applied} not applied"
         )
     }
 }
 
-/// Runs a campaign in a directory; `Err` inside is why it cannot run here.
+/// Runs a campaign in `directory`. An inner `Err` explains why it cannot run on this machine.
 ///
 /// # Errors
-/// What was lost, doubled or forgotten, with the seed.
+/// Fails if data or metadata is lost, or a range has two owners. The error includes the seed.
 pub async fn run(
     plan: Plan,
     directory: &Path,
@@ -139,7 +139,7 @@ impl Campaign {
         }
         self.check(&losses).await?;
         if self.plan.blow == Blow::PowerLoss {
-            // A decision brings to disk all that was found.
+            // Persisting a decision syncs the WAL, which makes the checked state durable.
             self.pair.next_ring().await?;
         }
         if number.is_multiple_of(REST_EVERY) {
@@ -148,8 +148,8 @@ impl Campaign {
         Ok(())
     }
 
-    /// Lets the clients work, begins a handoff perhaps, and strikes; who was struck, and what they
-    /// may have lost.
+    /// Runs the load, possibly starts a handoff, and crashes one or both shards. Returns the
+    /// crashed shards and the writes that they may have lost.
     async fn crash(&mut self) -> anyhow::Result<(Vec<usize>, Vec<Loss>)> {
         let is_long = self.plan.blow == Blow::PowerLoss
             && self.plan.durability == "everysec"
@@ -177,7 +177,7 @@ impl Campaign {
         }
         self.sleep(0, 8).await;
         let losses = self.strike(&victims).await?;
-        // The other one goes on alone for a while.
+        // Let the surviving shard run alone briefly.
         self.sleep(0, 8).await;
         Ok((victims, losses))
     }
@@ -193,8 +193,8 @@ impl Campaign {
                 machine.server.kill()?;
                 continue;
             };
-            // Without power nothing goes on. And a call of fsync that is under way while the file
-            // system is shut down may say that all is well though nothing was written.
+            // Freeze the process first, as a real power loss would. An fsync in flight during the
+            // file system shutdown could otherwise report success without writing anything.
             machine.server.freeze()?;
             disk.cut_power()?;
             machine.server.kill()?;
@@ -207,7 +207,7 @@ impl Campaign {
         Ok(losses)
     }
 
-    /// Holds every key against what its client was told.
+    /// Checks every key against its writer's history.
     async fn check(&mut self, losses: &[Loss]) -> anyhow::Result<()> {
         self.pair.require_one_owner().await?;
         let addresses = self.pair.addresses();
@@ -220,13 +220,13 @@ impl Campaign {
         Ok(())
     }
 
-    /// Comes to rest: one owner everywhere, and on both disks together exactly the keys that are.
+    /// Waits until every range has one owner and the two disks hold exactly the expected keys.
     async fn rest(&mut self) -> anyhow::Result<()> {
         let n_present: usize = self.writers.iter().map(|writer| writer.book.n_present()).sum();
         self.pair.wait_settled(u64::try_from(n_present)?).await
     }
 
-    /// Some time from `least` on, in milliseconds: the moment of a crash is no condition.
+    /// Sleeps for a random number of milliseconds, so that crashes happen at arbitrary moments.
     async fn sleep(&mut self, least: u32, most_more: u32) {
         let micros = least * 1_000 + self.random.below(most_more * 1_000);
         tokio::time::sleep(Duration::from_micros(micros.into())).await;

@@ -1,4 +1,4 @@
-//! Shell. The test as the coordinator of some servers: makes a ring of them, and publishes it.
+//! Shell. A minimal coordinator for the crash tests, which bootstraps a ring and publishes it.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -13,24 +13,23 @@ use tokio::task::JoinHandle;
 
 use crate::server::{CLUSTER, Server};
 
-/// There is only one coordinator here.
+/// The coordinator's term, which never changes in these tests.
 pub(super) const TERM: u64 = 1;
-/// Tokens of each server: some ranges each, as in a real ring.
+/// Tokens per shard, so that each owns several ranges as in a real ring.
 const VIRTUAL_NODES: u16 = 8;
-/// The longest request that is read.
 const MAX_REQUEST_BYTES: usize = 8 * 1024;
 
 pub(super) struct Coordinator {
-    /// Where servers read the ring document, `host:port`.
+    /// The `host:port` from which shards fetch the ring document.
     pub(super) address: String,
     document: Option<RingDocument>,
-    /// What every request is answered with.
+    /// The HTTP response to every request.
     answer: Rc<RefCell<Vec<u8>>>,
     task: JoinHandle<()>,
 }
 
 impl Coordinator {
-    /// Listens on the current `LocalSet`; there is no ring yet.
+    /// Starts listening on the current `LocalSet`. Responds with 503 until there is a ring.
     pub(super) async fn start() -> anyhow::Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
         let address = listener.local_addr()?.to_string();
@@ -40,7 +39,7 @@ impl Coordinator {
             while let Ok((mut stream, _)) = listener.accept().await {
                 let answer = shared.borrow().clone();
                 tokio::task::spawn_local(async move {
-                    // Whoever does not take the answer asks again.
+                    // The shard retries if the exchange fails.
                     let mut request = vec![0; MAX_REQUEST_BYTES];
                     let _ = stream.read(&mut request).await;
                     let _ = stream.write_all(&answer).await;
@@ -50,11 +49,11 @@ impl Coordinator {
         Ok(Self { address, document: None, answer, task })
     }
 
-    /// Makes a ring of servers that run and are new, or have been through a part of this before
-    /// they crashed. They serve afterwards.
+    /// Bootstraps a ring from running shards and waits until they serve. Also resumes a bootstrap
+    /// that a crash interrupted.
     pub(super) async fn bootstrap(&mut self, servers: &mut [&mut Server]) -> anyhow::Result<()> {
         let mut members = Vec::new();
-        // The second document is committed once every grant is on record.
+        // The second ring document is committed only after every grant is durable.
         let mut is_begun = false;
         for server in servers.iter_mut() {
             let state = server.wait_answers().await?;
@@ -77,13 +76,13 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Commits the next epoch of the ring: a decision of every server.
+    /// Commits the next ring epoch, which makes every shard persist a decision.
     pub(super) async fn next_ring(&mut self, servers: &[&Server]) -> anyhow::Result<()> {
         let document = self.document.clone().context("no ring")?;
         self.commit(RingDocument { epoch: document.epoch + 1, ..document }, servers).await
     }
 
-    /// Goes on with the ring of another one.
+    /// Takes over the ring of another coordinator.
     pub(super) fn adopt(&mut self, other: &Self) {
         self.document.clone_from(&other.document);
         *self.answer.borrow_mut() = other.answer.borrow().clone();

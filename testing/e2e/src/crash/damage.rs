@@ -1,5 +1,5 @@
-//! Shell. Files that are cut short and single bits that are flipped. A server may refuse to start,
-//! with the remedy; it may answer a key with an error; it must not serve anything wrong.
+//! Shell. Corrupts data files by truncating them or flipping a bit. A shard may refuse to start,
+//! naming a remedy, or reply with errors for some keys, but it must never serve wrong data.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -17,41 +17,40 @@ use super::solo::Solo;
 use super::{Progress, copy, facts, files_below};
 use crate::random::Random;
 
-/// Commands before the server is killed.
+/// Number of commands sent before the shard is killed.
 const COMMANDS: u32 = 120;
-/// How much is written before, where there are to be tables besides the journal.
+/// Preload size that makes the engine flush SSTables in addition to the WAL.
 const TABLES_BYTES: u32 = 24 << 20;
-/// How long a damaged server may take to say what is wrong.
+/// Timeout for a corrupted shard to report its state or exit.
 const SAYS_WITHIN: Duration = Duration::from_secs(10);
-/// What a refusal has to hold, besides a path below the data directory.
+/// A startup error must contain one of these remedies, and a path in the data directory.
 const REMEDIES: [&str; 6] =
     ["restore", "choose", "check", "start the version", "use the version", "free some"];
-/// Exit code of refused storage.
+/// Exit code for a storage error.
 const STORAGE: i32 = 74;
-/// Where starts in this process work: each waits for many fsyncs, and nothing there is about a
-/// disk.
+/// Directory for in-process starts. Each performs many fsyncs, and none tests the disk itself.
 const IN_MEMORY: &str = "/dev/shm";
 
-/// What came of a damage, from what is fine to what must not be.
+/// The effect of a corruption, ordered from harmless to unacceptable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Effect {
-    /// Everything is right: the damage was in what nobody needs, or there is a second copy.
+    /// All data is correct: the corrupted bytes were unused or redundant.
     Harmless,
-    /// It refused to start, and said what to do.
+    /// The shard refused to start and named a remedy.
     Refused,
-    /// It serves nothing, and says why.
+    /// The shard runs, but does not serve.
     NotServing,
-    /// Some keys are answered with an error, all others are right.
+    /// Some keys return errors, and all others are correct.
     ErrorAnswers,
-    /// It ended, and did not say what to do.
+    /// The shard failed without naming the path or a remedy.
     EndedUnclear,
-    /// An acknowledged write is gone, and nobody is told; or its state before that is back.
+    /// An acknowledged write was lost or rolled back without an error.
     SilentLoss,
-    /// What nobody ever wrote.
+    /// The shard served a value that was never written.
     WrongValue,
 }
 
-/// How often which damage had which effect, with an example where that is more than a refusal.
+/// Counts of effects by file type and corruption, with an example of each effect beyond a refusal.
 #[derive(Clone, Debug, Default)]
 pub struct Summary(BTreeMap<String, (u32, String)>);
 
@@ -66,17 +65,17 @@ impl Summary {
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} damages", self.0.values().map(|(count, _)| count).sum::<u32>())?;
+        write!(f, "{} corruptions", self.0.values().map(|(count, _)| count).sum::<u32>())?;
         self.0
             .iter()
             .try_for_each(|(what, (count, example))| write!(f, "\n    {what} {count} {example}"))
     }
 }
 
-/// Damages the files of a server that was killed, so many times.
+/// Corrupts a killed shard's files `count` times, restarting from a fresh copy each time.
 ///
 /// # Errors
-/// Something wrong was served.
+/// Fails if the shard silently loses data or serves a wrong value.
 pub async fn run(
     seed: u64,
     count: u32,
@@ -91,15 +90,15 @@ pub async fn run(
         if with_tables {
             killed.fill(TABLES_BYTES).await?;
         }
-        ensure!(killed.write(COMMANDS).await?, "it does not answer any more");
+        ensure!(killed.write(COMMANDS).await?, "the shard stopped replying");
         let said = killed.server.state().await?;
         killed.server.kill()?;
         let files = files_below(&template)?;
         let is_journal = |path: &Path| path.extension().is_some_and(|it| it == "jnl");
         let journals: Vec<_> = files.iter().filter(|path| is_journal(path)).collect();
-        ensure!(!journals.is_empty(), "the engine has no journal");
+        ensure!(!journals.is_empty(), "the engine has no WAL file");
         for number in 0..count as usize / 2 {
-            // Every file in turn, and a journal every other time.
+            // Alternate between the WAL files and a rotation through all files.
             let file = match number % 2 {
                 0 => journals[number / 2 % journals.len()],
                 _ => &files[number / 2 % files.len()],
@@ -126,11 +125,11 @@ pub async fn run(
     Ok(summary)
 }
 
-/// Flips so many bits, one at a time, as many in one kind of file as in another, in what a stopped
-/// server has left. Each is followed by a start in this process and a read of everything.
+/// Flips `count` bits in a stopped shard's files, one at a time and evenly across file types. After
+/// each flip, opens the shard in this process and reads all of its data.
 ///
 /// # Errors
-/// Something was served that is not what was written, or an error does not name the file.
+/// Fails if a read returns wrong data, or an error does not name the corrupted file.
 pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Summary> {
     let in_memory = Path::new(IN_MEMORY);
     let place = if in_memory.is_dir() { in_memory.to_owned() } else { std::env::temp_dir() };
@@ -161,7 +160,7 @@ pub fn flip(seed: u64, count: u32, progress: &mut Progress) -> anyhow::Result<Su
     Ok(summary)
 }
 
-/// Cuts a file short or flips one bit of it, within what it holds; what was done.
+/// Truncates a file or flips one bit, ignoring trailing zeros. Returns a description of the change.
 fn damage(path: &Path, is_cut: bool, random: &mut Random) -> anyhow::Result<String> {
     let bytes = fs::read(path)?;
     let used = bytes.iter().rposition(|byte| *byte != 0).map_or(1, |last| last as u64 + 1);
@@ -169,31 +168,31 @@ fn damage(path: &Path, is_cut: bool, random: &mut Random) -> anyhow::Result<Stri
     if is_cut {
         let length = random.next() % used;
         file.set_len(length)?;
-        return Ok(format!("cut short: to {length} bytes"));
+        return Ok(format!("truncated: to {length} bytes"));
     }
     let bit = random.next() % (8 * used);
     let byte = bytes.get(usize::try_from(bit / 8)?).copied().unwrap_or(0);
     file.write_all_at(&[byte ^ 1 << (bit % 8)], bit / 8)?;
-    Ok(format!("a bit flipped: number {bit}"))
+    Ok(format!("bit flip: bit {bit}"))
 }
 
-/// What a file is for, by its name.
+/// Classifies a file by its name.
 fn kind_of(path: &Path) -> &'static str {
     let text = path.to_string_lossy();
     match text.rsplit('/').next().unwrap_or_default() {
-        name if name.ends_with(".jnl") => "journal",
-        "SYNCED" => "word of the last sync",
+        name if name.ends_with(".jnl") => "WAL",
+        "SYNCED" => "sync marker",
         "FORMAT" => "format",
-        "current" => "pointer to a list of tables",
-        "version" => "the engine's version",
+        "current" => "manifest pointer",
+        "version" => "engine version",
         "LOCK" | "lock" => "lock",
         _ if text.contains("tables/") => "table",
-        name if name.starts_with('v') => "list of tables",
+        name if name.starts_with('v') => "manifest",
         _ => "other",
     }
 }
 
-/// What a damaged server does and serves, held against what it had said and done.
+/// Classifies a corrupted shard's behavior against its earlier state and acknowledged writes.
 async fn effect(solo: &mut Solo, said: &NodeState) -> anyhow::Result<(Effect, String)> {
     let says = |state: &NodeState| state.admitted || state.ring_epoch != said.ring_epoch;
     match solo.server.answers_or_ends(SAYS_WITHIN, says).await {
@@ -223,7 +222,7 @@ async fn effect(solo: &mut Solo, said: &NodeState) -> anyhow::Result<(Effect, St
     Ok(effects.max().unwrap_or((Effect::Harmless, String::new())))
 }
 
-/// Whether a server that has ended, or is about to, said what to do.
+/// Waits for the shard to exit, and checks whether its error names a path and a remedy.
 async fn refusal(solo: &mut Solo) -> anyhow::Result<(Effect, String)> {
     let status = solo.server.wait_end().await?;
     let (output, data) = (solo.server.output(), solo.server.data.display().to_string());
@@ -238,8 +237,7 @@ fn says_what_to_do(refusal: &str) -> bool {
     REMEDIES.iter().any(|remedy| refusal.contains(remedy))
 }
 
-/// What a start on a damaged file serves, held against what there was. Errors have to name the
-/// file.
+/// Compares the data read after a corruption with the original. Errors must name the file.
 fn compare(file: &Path, whole: &[Answer], seen: Result<Vec<Answer>, String>) -> (Effect, String) {
     let file = file.display().to_string();
     let seen = match seen {
@@ -251,7 +249,7 @@ fn compare(file: &Path, whole: &[Answer], seen: Result<Vec<Answer>, String>) -> 
     };
     let wrong = whole.iter().zip(seen).filter(|(whole, seen)| *whole != seen);
     let effects = wrong.map(|(whole, seen)| match seen {
-        Ok(seen) => (Effect::WrongValue, format!("{seen} and not {whole:?}")),
+        Ok(seen) => (Effect::WrongValue, format!("{seen} instead of {whole:?}")),
         Err(text) if text.contains(&file) => (Effect::ErrorAnswers, text),
         Err(text) => (Effect::EndedUnclear, text),
     });

@@ -1,9 +1,9 @@
-//! Pure. What two servers say of their decisions, before and after a crash.
+//! Pure. Invariants on the ownership and handoff state that shards report around a crash.
 
 use ring::RangeSet;
 use shard_api::{NodeState, Phase};
 
-/// Fails with what a server said before it crashed and does not know any more.
+/// Fails if a shard has lost any durable state that it reported before the crash.
 pub(super) fn require_remembered(before: &NodeState, after: &NodeState) -> Result<(), String> {
     let name = &before.server.name;
     let forgot = |what: &str, before: &dyn std::fmt::Debug, after: &dyn std::fmt::Debug| {
@@ -28,7 +28,7 @@ pub(super) fn require_remembered(before: &NodeState, after: &NodeState) -> Resul
     }
     for handoff in &before.handoffs {
         let Some(known) = after.handoffs.iter().find(|known| known.id == handoff.id) else {
-            // Finished ones may be forgotten, the oldest first.
+            // Finished handoffs may be pruned, oldest first.
             if handoff.finished {
                 continue;
             }
@@ -51,14 +51,14 @@ pub(super) fn require_remembered(before: &NodeState, after: &NodeState) -> Resul
             return forgot("epoch of a range", epoch, &(still, given));
         }
         if !still.ranges().union(&given.ranges()).covers(&ranges) {
-            return forgot("arcs", &ranges, &(still, given));
+            return forgot("owned ranges", &ranges, &(still, given));
         }
     }
     for (range, given) in before.given.iter() {
         let ranges = RangeSet::from(range);
         let owned = after.owned.restrict(&ranges);
         if owned.iter().any(|(_, epoch)| *epoch <= given.epoch) {
-            return forgot("gift", given, &owned);
+            return forgot("given ranges", given, &owned);
         }
     }
     Ok(())
@@ -66,7 +66,7 @@ pub(super) fn require_remembered(before: &NodeState, after: &NodeState) -> Resul
 
 const DECIDED: u8 = 2;
 
-/// How late a phase comes in the life of a handoff.
+/// Orders the phases of a handoff from earliest to latest.
 const fn rank(phase: Phase) -> u8 {
     match phase {
         Phase::Copying | Phase::Receiving => 0,
@@ -75,8 +75,8 @@ const fn rank(phase: Phase) -> u8 {
     }
 }
 
-/// At no point of the ring do both serve: where both own, the one with the lower epoch is a source
-/// that holds commands until it hears of the decision.
+/// Requires that no point is served by both shards. If both own a point, the one with the lower
+/// epoch must be a frozen source, which holds commands until it receives the decision.
 pub(super) fn require_one_owner(one: &NodeState, two: &NodeState) -> Result<(), String> {
     for (range, epoch) in one.owned.iter() {
         for (common, other) in two.owned.restrict(&RangeSet::from(range)).iter() {
@@ -97,11 +97,11 @@ fn frozen(state: &NodeState) -> RangeSet {
     frozen.flat_map(|handoff| handoff.ranges.iter()).collect()
 }
 
-/// Nothing moves: every point has exactly one owner, and no handoff is open.
+/// Requires that every point has exactly one owner and that no handoff is in progress.
 pub(super) fn require_settled(one: &NodeState, two: &NodeState) -> Result<(), String> {
     for state in [one, two] {
         if let Some(open) = state.handoffs.iter().find(|handoff| !handoff.finished) {
-            return Err(format!("{} is at {open:?}", state.server.name));
+            return Err(format!("{} has an unfinished handoff: {open:?}", state.server.name));
         }
     }
     let (a, b) = (one.owned.ranges(), two.owned.ranges());

@@ -1,9 +1,9 @@
-//! Shell. A fixed workload, of which each time one other system call fails. The server has to end,
-//! and after a start without faults everything that it acknowledged has to be there.
+//! Shell. Runs a fixed workload repeatedly, failing a different system call each time. The shard
+//! must exit unless the failure is tolerable, and all acknowledged writes must survive a restart.
 //!
-//! The calls are made to fail by strace. It counts by thread, so a call is named by what it does to
-//! which file, and its number among these in its thread. What the first thread does at a start is
-//! counted without files, because some of them have names that nobody can foresee.
+//! strace injects the failures. It counts calls per thread, so a call is identified by its name,
+//! its file, and its ordinal among such calls in its thread. The main thread's startup calls are
+//! counted without regard to the file, because some file names are random.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -19,21 +19,21 @@ use super::trace::{self, Call, Kind};
 use super::{Progress, copy, files_below};
 use crate::random::Random;
 
-/// Calls that change what is on disk, and those by which files are opened.
+/// System calls that modify the disk or open files.
 const CALLS: &str = "write,pwrite64,writev,pwritev,fsync,fdatasync,ftruncate,fallocate,openat,\
                      rename,renameat,renameat2,mkdir,mkdirat,unlink,unlinkat";
-/// Commands before and after the decision in the middle.
+/// Number of commands before and after the ring change in the middle of the workload.
 const COMMANDS: u32 = 20;
-/// What a directory holds that was used before: enough for its journal to be longer than every
-/// other file, so that a limit on the length of files meets the journal alone.
+/// Preload size for the existing directory. It makes the WAL the largest file, so that a file size
+/// limit affects only the WAL.
 const USED_BYTES: u32 = 256 << 10;
-/// Within so many bytes beyond the end of the journal a write is cut short.
+/// A short write is cut off at most this many bytes past the end of the WAL.
 const SHORT_WITHIN: u32 = 8_000;
-/// After so many times [`COMMANDS`] the journal has grown by more than that.
+/// Enough rounds of [`COMMANDS`] to grow the WAL past the file size limit.
 const MAX_ROUNDS_TO_LIMIT: u32 = 50;
-/// For so many failing calls one write is cut short.
+/// Number of injected failures per short write.
 const CALLS_A_SHORT_WRITE: usize = 4;
-/// What must always end the process: nobody knows then what is on disk.
+/// Calls whose failure must stop the process, because the state on disk is then unknown.
 const DECISIVE: [&str; 9] = [
     "write",
     "pwrite64",
@@ -46,31 +46,31 @@ const DECISIVE: [&str; 9] = [
     "renameat",
 ];
 const NO_SPACE: &str = "ENOSPC";
-/// Files whose failures may pass: the server does without, or tries again in time.
+/// Files and calls whose failure is tolerated, because the shard does without them or retries.
 const TOLERATED: [(&str, &str); 3] = [
-    // The limit of versions is moved ahead long before it is needed, and again if that failed; at
-    // the end of the process it need not be moved back.
+    // The version limit is advanced long before it is reached, and retried on failure. Moving it
+    // back at shutdown is optional.
     ("clock.new", "the clock's limit"),
-    // It holds nothing. Until it can be made, writes that grow the data are refused.
+    // The reserve holds no data. Until it can be created, writes that grow the data are refused.
     ("/RESERVE/", "the disk reserve"),
-    // Whoever cannot remove what nobody needs any more removes it at the next start.
+    // An obsolete file that cannot be removed is removed at the next start.
     ("unlink", "removal of an old file"),
 ];
 
-/// What happened and what was found.
+/// Statistics of a fault injection run.
 #[derive(Clone, Debug, Default)]
 pub struct Summary {
-    /// Failures that there are.
+    /// Number of possible faults.
     known: usize,
-    /// By call: how often it was made to fail.
+    /// Number of injected failures by system call.
     injected: BTreeMap<String, u32>,
-    /// Failures that came to nothing: another failure of the same number came first, or the call
-    /// was not made this time.
+    /// Faults that did not trigger, because another call with the same ordinal failed first or the
+    /// call was not made in that run.
     not_met: u32,
-    /// How often the server ended, and how often it went on, by the reason why it may.
+    /// How often the shard exited, and how often it continued, by the reason that permits it.
     ended: u32,
     went_on: BTreeMap<String, u32>,
-    /// Writes that were cut short at a byte chosen by chance, after which it ended.
+    /// Writes cut off at a random byte, after each of which the shard exited.
     short_writes: u32,
     found: Found,
 }
@@ -80,30 +80,30 @@ impl fmt::Display for Summary {
         let Self { known, injected, not_met, ended, went_on, short_writes, found } = self;
         write!(
             f,
-            "of {known} failures {injected:?} were tried, {not_met} not met; it ended {ended} \
-             times, went on for {went_on:?}; {short_writes} writes were cut short, and it ended \
-             after each. {} acknowledged writes are there, 0 lost; of those without an answer {} \
-             are, {} are not",
+            "{known} possible faults, injected {injected:?}, {not_met} not triggered; {ended} \
+             exits, tolerated {went_on:?}; {short_writes} short writes, with an exit \
+             after each. {} acknowledged writes survived, 0 lost; unacknowledged writes: {} \
+             applied, {} not applied",
             found.kept, found.applied, found.not_applied
         )
     }
 }
 
-/// One failure.
+/// One system call failure to inject.
 #[derive(Clone, Debug)]
 struct Fault {
-    /// Whether on a new directory, or on one that was used before.
+    /// Whether the shard starts on a new directory rather than an existing one.
     is_creation: bool,
     kind: Kind,
     number: u32,
     error: &'static str,
 }
 
-/// Tries so many of the failures, chosen by chance, or all of them, in a directory; `Err` inside is
-/// why that is not possible here.
+/// Injects a random `sample` of the possible faults, or all of them if it is `None`. An inner `Err`
+/// explains why the test cannot run on this machine.
 ///
 /// # Errors
-/// What was lost, or a server that went on.
+/// Fails if an acknowledged write is lost, or the shard continues after a fatal failure.
 pub async fn run(
     seed: u64,
     sample: Option<usize>,
@@ -129,7 +129,9 @@ pub async fn run(
     for _ in 0..faults.len().div_ceil(CALLS_A_SHORT_WRITE) {
         let beyond = 1 + random.below(SHORT_WITHIN);
         let tried = sweep.try_short_write(beyond).await;
-        tried.with_context(|| format!("a write cut short {beyond} bytes on, seed {seed}"))?;
+        tried.with_context(|| {
+            format!("short write {beyond} bytes past the WAL's end, seed {seed}")
+        })?;
         progress.tell(&sweep.summary);
     }
     Ok(Ok(sweep.summary))
@@ -137,7 +139,7 @@ pub async fn run(
 
 struct Sweep {
     directory: PathBuf,
-    /// A server that was killed; its directory is that which was used before.
+    /// A killed shard, whose data is the template for the existing directory.
     used: Solo,
     summary: Summary,
 }
@@ -151,7 +153,7 @@ impl Sweep {
         Ok(Self { directory: directory.to_owned(), used, summary: Summary::default() })
     }
 
-    /// Every failure, by the calls of a run without any.
+    /// Enumerates the possible faults by tracing fault-free runs.
     async fn known_faults(&mut self) -> anyhow::Result<Vec<Fault>> {
         let mut faults = Vec::new();
         for is_creation in [true, false] {
@@ -172,7 +174,7 @@ impl Sweep {
         Ok(faults)
     }
 
-    /// A server on a new directory or one that was used before.
+    /// Prepares a shard on a new directory or on a copy of the existing one.
     async fn prepare(&self, is_creation: bool) -> anyhow::Result<Solo> {
         let data = self.directory.join("data");
         let mut solo = Solo::prepare(&self.directory, &data).await?;
@@ -185,7 +187,7 @@ impl Sweep {
         Ok(solo)
     }
 
-    /// Runs the workload to its end, or to the end of the server; how that ended, and its calls.
+    /// Runs the workload under strace. Returns the shard's exit status and its system calls.
     async fn run_traced(
         &self,
         solo: &mut Solo,
@@ -215,16 +217,19 @@ impl Sweep {
         match calls.iter().find(|call| call.is_injected) {
             None => {
                 self.summary.not_met += 1;
-                ensure!(status.success(), "no call failed, and it ended with {status}");
+                ensure!(status.success(), "no call failed, and the shard exited with {status}");
             }
             Some(first) => {
                 *self.summary.injected.entry(name.clone()).or_default() += 1;
                 if status.success() {
-                    // Of a full disk the server has a reserve.
+                    // The shard can recover from a full disk by releasing its reserve.
                     let had_reserve =
                         (fault.error == NO_SPACE).then_some("written from the reserve");
                     let why = had_reserve.or_else(|| reason_to_go_on(first)).ok_or_else(|| {
-                        anyhow!("it went on after {first:?} failed:\n{}", solo.server.output())
+                        anyhow!(
+                            "the shard kept running after {first:?} failed:\n{}",
+                            solo.server.output()
+                        )
                     })?;
                     *self.summary.went_on.entry(why.to_owned()).or_default() += 1;
                 } else {
@@ -235,14 +240,14 @@ impl Sweep {
         self.require_kept(&mut solo).await
     }
 
-    /// Files cannot grow beyond a byte: the write that would is cut short there, the rest of it
-    /// fails. The signal that comes with it is ignored, as it is not ours.
+    /// Sets a file size limit, so that the write that crosses it is cut short and the remainder
+    /// fails. SIGXFSZ is ignored because it is an artifact of the test.
     async fn try_short_write(&mut self, beyond: u32) -> anyhow::Result<()> {
         let mut solo = self.prepare(false).await?;
         let files = files_below(&solo.server.data)?;
-        let journal = files.iter().find(|path| path.ends_with("0.jnl")).context("no journal")?;
+        let journal = files.iter().find(|path| path.ends_with("0.jnl")).context("no WAL file")?;
         let used = fs::read(solo.server.data.join(journal))?;
-        let used = used.iter().rposition(|byte| *byte != 0).context("an empty journal")?;
+        let used = used.iter().rposition(|byte| *byte != 0).context("the WAL is empty")?;
         let limit = format!("--fsize={}", used + 1 + beyond as usize);
         let limit = ["env", "--ignore-signal=XFSZ", "prlimit", &limit];
         solo.server.wrapper = limit.map(ToOwned::to_owned).into();
@@ -251,13 +256,13 @@ impl Sweep {
         for _ in 0..MAX_ROUNDS_TO_LIMIT {
             goes_on = goes_on && solo.write(COMMANDS).await?;
         }
-        ensure!(!goes_on, "it went on:\n{}", solo.server.output());
-        ensure!(!solo.server.wait_end().await?.success(), "it ended as if all was well");
+        ensure!(!goes_on, "the shard kept running:\n{}", solo.server.output());
+        ensure!(!solo.server.wait_end().await?.success(), "the shard exited with status 0");
         self.summary.short_writes += 1;
         self.require_kept(&mut solo).await
     }
 
-    /// After a start without faults everything that was acknowledged is there.
+    /// Restarts the shard without faults and checks that all acknowledged writes survived.
     async fn require_kept(&mut self, solo: &mut Solo) -> anyhow::Result<()> {
         solo.server.wrapper.clear();
         solo.server.start()?;
@@ -266,7 +271,7 @@ impl Sweep {
         } else {
             solo.coordinator.bootstrap(&mut [&mut solo.server]).await?;
         }
-        let seen = solo.read().await.context("it ends while it is read")?;
+        let seen = solo.read().await.context("the shard exited during the reads")?;
         let states = seen.into_iter().map(|(key, seen)| match seen {
             Ok(state) => Ok((key, state)),
             Err(text) => Err(anyhow!("{key}: {text}")),
@@ -274,19 +279,20 @@ impl Sweep {
         let states = states.collect::<anyhow::Result<_>>()?;
         let found = solo.writer.book.check(&states, &[]).map_err(|error| anyhow!(error))?;
         self.summary.found += found;
-        ensure!(solo.write(2).await?, "it takes no writes any more");
+        ensure!(solo.write(2).await?, "the shard no longer accepts writes");
         solo.server.kill()
     }
 }
 
-/// The workload: a start, the first ring on a new directory, writes, a decision, writes, an end.
+/// Runs the workload: start, bootstrap if the directory is new, write, change the ring, write,
+/// stop.
 async fn work(solo: &mut Solo, is_creation: bool) -> anyhow::Result<ExitStatus> {
     solo.server.start()?;
     if is_creation {
         solo.is_created = solo.coordinator.bootstrap(&mut [&mut solo.server]).await.is_ok();
     }
     let goes_on = solo.is_created && solo.server.serves_or_ends().await?.is_ok();
-    // Where a decision cannot be made durable the server ends, and the answer with it.
+    // If the decision cannot be persisted, the shard exits without responding.
     if goes_on
         && solo.write(COMMANDS).await?
         && solo.coordinator.next_ring(&[&solo.server]).await.is_ok()
@@ -297,9 +303,9 @@ async fn work(solo: &mut Solo, is_creation: bool) -> anyhow::Result<ExitStatus> 
 }
 
 fn reason_to_go_on(call: &Call) -> Option<&'static str> {
-    // A directory is meant with what is in it.
+    // A directory pattern also matches the files inside it.
     let file = format!("/{}/", call.file.as_deref().unwrap_or_default());
     let tolerated = TOLERATED.iter().find(|(what, _)| file.contains(what) || call.name == *what);
-    let not_decisive = (!DECISIVE.contains(&call.name.as_str())).then_some("not decisive");
+    let not_decisive = (!DECISIVE.contains(&call.name.as_str())).then_some("non-fatal call");
     tolerated.map(|(_, why)| *why).or(not_decisive)
 }

@@ -1,4 +1,4 @@
-//! Shell. Two servers that share a ring, with the test as their coordinator.
+//! Shell. Runs two shards that share a ring, with the test acting as their coordinator.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,16 +16,16 @@ use crate::random::Random;
 use crate::server::Server;
 use crate::{inventory, wait};
 
-/// How long handoffs may take to end once nothing stands against them, and all left-overs to go.
+/// Timeout for unthrottled handoffs to finish and for leftover data to be deleted.
 const SETTLED_WITHIN: Duration = Duration::from_secs(120);
-/// How many ranges a handoff has at most.
+/// Maximum expected number of ranges in a handoff; the actual number is random.
 const MAX_RANGES: u32 = 6;
 
-/// A server and the disk that is its own, if it has one.
+/// A shard and its dedicated disk, if it has one.
 pub(super) struct Machine {
     pub(super) server: Server,
     pub(super) disk: Option<PoweredDisk>,
-    /// What it last said before it crashed.
+    /// The last state that the shard reported before it crashed.
     seen: Option<NodeState>,
 }
 
@@ -37,7 +37,7 @@ pub(super) struct Pair {
 }
 
 impl Pair {
-    /// Starts both servers on new directories and makes a ring of them.
+    /// Starts both shards on new directories and bootstraps a ring.
     pub(super) async fn start(
         directory: &Path,
         durability: &'static str,
@@ -62,13 +62,13 @@ impl Pair {
         Ok(pair)
     }
 
-    /// Commits the next epoch of the ring: a decision of every server.
+    /// Commits the next ring epoch, which makes both shards persist a decision.
     pub(super) async fn next_ring(&mut self) -> anyhow::Result<()> {
         let [one, two] = &self.machines;
         self.coordinator.next_ring(&[&one.server, &two.server]).await
     }
 
-    /// Tells each server where the other one is, and how fast to move data.
+    /// Sends both shards the peer addresses and the handoff rate limit.
     async fn tell_peers(&self) -> anyhow::Result<()> {
         let at = |machine: &Machine| (machine.server.name.clone(), machine.server.peer.clone());
         let addresses: BTreeMap<String, String> = self.machines.iter().map(at).collect();
@@ -79,19 +79,19 @@ impl Pair {
         Ok(())
     }
 
-    /// Where clients connect.
+    /// Returns the RESP addresses.
     pub(super) fn addresses(&self) -> Vec<String> {
         self.machines.iter().map(|machine| machine.server.resp.clone()).collect()
     }
 
-    /// What both say of themselves.
+    /// Fetches the state of both shards.
     pub(super) async fn states(&self) -> anyhow::Result<[NodeState; 2]> {
         let [one, two] = &self.machines;
         Ok([one.server.state().await?, two.server.state().await?])
     }
 
-    /// Begins a handoff of some ranges of one server to the other, at most so fast. Nothing where
-    /// that one owns nothing.
+    /// Starts a rate-limited handoff of random ranges from `source` to the other shard. Returns
+    /// `false` if no range was selected.
     pub(super) async fn begin_handoff(
         &mut self,
         source: usize,
@@ -119,8 +119,8 @@ impl Pair {
         Ok(true)
     }
 
-    /// Takes down what a server says of itself, to be held against what it says after its crash;
-    /// which sides of handoffs it is.
+    /// Records a shard's state for comparison after its crash. Returns its role and phase in each
+    /// unfinished handoff.
     pub(super) async fn take_down(&mut self, index: usize) -> anyhow::Result<Vec<String>> {
         let machine = &mut self.machines[index];
         let state = machine.server.state().await?;
@@ -133,7 +133,7 @@ impl Pair {
         Ok(sides)
     }
 
-    /// Starts these servers again; they serve and remember everything.
+    /// Restarts the given shards, waits until they serve, and checks that they lost no metadata.
     pub(super) async fn restart(&mut self, indices: &[usize]) -> anyhow::Result<()> {
         for index in indices {
             self.machines[*index].server.start()?;
@@ -148,8 +148,8 @@ impl Pair {
         self.tell_peers().await
     }
 
-    /// Requires that no point of the ring is served by both. Fails where they are twice in a row: a
-    /// look at both is not a look at one moment.
+    /// Requires that no point is served by both shards. The two states are not read atomically, so
+    /// only two violations in a row count.
     pub(super) async fn require_one_owner(&self) -> anyhow::Result<()> {
         let look = async || {
             let [one, two] = self.states().await?;
@@ -161,12 +161,12 @@ impl Pair {
         Ok(())
     }
 
-    /// Waits until every handoff has ended, every point has one owner, and there are so many keys
-    /// on both disks together and nothing besides.
+    /// Waits until all handoffs have finished, every point has one owner, and the two disks
+    /// together hold exactly `n_keys` keys and no other records.
     pub(super) async fn wait_settled(&mut self, n_keys: u64) -> anyhow::Result<()> {
         self.bytes_per_second = None;
         self.tell_peers().await?;
-        let settled = wait::until("it settles", SETTLED_WITHIN, async || {
+        let settled = wait::until("the shards settle", SETTLED_WITHIN, async || {
             let [one, two] = self.states().await?;
             facts::require_settled(&one, &two).map_err(|error| anyhow!(error))?;
             let mut sum = inventory::count(&self.machines[0].server.http).await?;
@@ -177,7 +177,7 @@ impl Pair {
         settled.await.with_context(|| self.outputs())
     }
 
-    /// What both printed last.
+    /// Returns the recent output of both shards.
     pub(super) fn outputs(&self) -> String {
         let output = |machine: &Machine| {
             format!("--- {}:\n{}", machine.server.name, machine.server.output())
@@ -185,17 +185,17 @@ impl Pair {
         self.machines.each_ref().map(output).join("\n")
     }
 
-    /// Ends both in order.
+    /// Shuts both shards down gracefully.
     pub(super) async fn stop(&mut self) -> anyhow::Result<()> {
         for machine in &mut self.machines {
             let status = machine.server.stop().await?;
-            ensure!(status.success(), "{} ended with {status}", machine.server.name);
+            ensure!(status.success(), "{} exited with {status}", machine.server.name);
         }
         Ok(())
     }
 }
 
-/// A few of these ranges, one of them cut in two.
+/// Picks a few of the owned ranges at random, and shortens the last.
 fn some_ranges(owned: &RangeSet, random: &mut Random) -> RangeSet {
     let n_ranges = u32::try_from(owned.len()).unwrap_or(u32::MAX);
     let wanted = 1 + random.below(MAX_RANGES);

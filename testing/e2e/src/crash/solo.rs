@@ -1,4 +1,4 @@
-//! Shell. One server that owns the whole ring, and its only client.
+//! Shell. Runs a single shard that owns the whole ring, with one writer.
 
 use std::path::Path;
 use std::rc::Rc;
@@ -13,23 +13,23 @@ use crate::random::Random;
 use crate::resp::Client;
 use crate::server::Server;
 
-/// How many keys the client has.
+/// Number of keys that the writer uses.
 const KEYS: u32 = 24;
-/// Bytes of a value that only takes room.
+/// Size of a filler value.
 const FILLING_BYTES: u32 = 64 << 10;
 
-/// A server alone.
+/// A single shard with its coordinator and writer.
 pub(super) struct Solo {
     pub(super) server: Server,
     pub(super) coordinator: Coordinator,
     pub(super) writer: Writer,
-    /// Whether it has been made a ring.
+    /// Whether the ring has been bootstrapped.
     pub(super) is_created: bool,
     shared: Shared,
 }
 
 impl Solo {
-    /// Prepares one in this directory, and starts nothing. It makes the same choices each time.
+    /// Prepares a shard without starting it. The writer's seed is fixed, so runs are repeatable.
     pub(super) async fn prepare(directory: &Path, data: &Path) -> anyhow::Result<Self> {
         let coordinator = Coordinator::start().await?;
         let (log, address) = (directory.join("kv-0.log"), coordinator.address.clone());
@@ -40,7 +40,7 @@ impl Solo {
         Ok(Self { server, coordinator, writer, is_created: false, shared })
     }
 
-    /// Goes on where another one has been killed, on a copy of its data.
+    /// Takes over the ring and write history of a killed shard, to run on a copy of its data.
     pub(super) fn go_on_from(&mut self, other: &Self) {
         self.coordinator.adopt(&other.coordinator);
         self.writer = other.writer.clone();
@@ -48,7 +48,7 @@ impl Solo {
         self.is_created = other.is_created;
     }
 
-    /// Starts it on a new directory, and makes a ring of it.
+    /// Starts the shard on a new directory and bootstraps its ring.
     pub(super) async fn create(&mut self) -> anyhow::Result<()> {
         self.server.start()?;
         self.coordinator.bootstrap(&mut [&mut self.server]).await?;
@@ -56,13 +56,13 @@ impl Solo {
         Ok(())
     }
 
-    /// Gives it so many commands, as long as it answers; whether it does.
+    /// Sends up to `count` commands. Returns `false` if the shard stops replying.
     pub(super) async fn write(&mut self, count: u32) -> anyhow::Result<bool> {
         self.writer.write(count, &self.shared).await
     }
 
-    /// Writes so many bytes to keys that nobody looks at, with commands of the client in between,
-    /// so that small records lie among the large ones.
+    /// Writes `n_bytes` of unchecked filler, interleaved with the writer's commands so that small
+    /// records lie between the large ones.
     pub(super) async fn fill(&mut self, n_bytes: u32) -> anyhow::Result<()> {
         let mut client = Client::connect(&self.server.resp).await?;
         let mut random = Random::new(1);
@@ -70,13 +70,12 @@ impl Solo {
             let value = random.bytes(FILLING_BYTES as usize);
             let answer = client.call(&[b"SET", format!("f:{number}").as_bytes(), &value]).await?;
             ensure!(answer.text() == "OK", "SET: {}", answer.text());
-            ensure!(self.write(1).await?, "it does not answer any more");
+            ensure!(self.write(1).await?, "the shard stopped replying");
         }
         Ok(())
     }
 
-    /// The state of every key, or the error that it is answered with; `None` where the server ends
-    /// meanwhile.
+    /// Reads the state or error reply of every key. Returns `None` if the shard exits meanwhile.
     pub(super) async fn read(&self) -> Option<Vec<(String, Result<State, String>)>> {
         let mut client = Client::connect(&self.server.resp).await.ok()?;
         let keys: Vec<String> = self.writer.book.keys().map(ToOwned::to_owned).collect();

@@ -1,21 +1,19 @@
-//! Pure. What strace wrote down: which threads made which system calls on which files.
+//! Pure. Parses strace output into the system calls that each thread made on each file.
 
 use std::collections::BTreeMap;
 
-/// One system call, as it began.
+/// One system call, recorded at its entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Call {
-    /// Which thread.
     pub(super) thread: u32,
-    /// Its name.
     pub(super) name: String,
-    /// The file below the data directory that it is about; the first, where there are two.
+    /// The call's first path, relative to the data directory. `None` if it has no path there.
     pub(super) file: Option<String>,
     /// Whether strace made it fail.
     pub(super) is_injected: bool,
 }
 
-/// Reads the output of `strace -f -y`, with paths below this directory.
+/// Parses the output of `strace -f -y`. `data` is the path of the data directory.
 pub(super) fn parse(text: &str, data: &str) -> Vec<Call> {
     let mut calls: Vec<Call> = Vec::new();
     for line in text.lines() {
@@ -43,17 +41,17 @@ pub(super) fn parse(text: &str, data: &str) -> Vec<Call> {
     calls
 }
 
-/// Calls of one kind on one file, which are made to fail one after the other.
+/// A system call and file, whose occurrences are failed one at a time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Kind {
-    /// The call.
+    /// Name of the system call.
     pub(super) name: String,
-    /// The file; `None` is any file, in the first thread.
+    /// `None` matches any file, in the main thread only.
     pub(super) file: Option<String>,
 }
 
-/// How often the thread that makes each kind of call most often makes it. strace counts by thread.
-/// Files of a random name are left to [`of_first_thread`].
+/// Returns the highest per-thread count of each kind of call, since strace counts per thread. Files
+/// with random names are covered by [`of_first_thread`].
 pub(super) fn by_file(calls: &[Call]) -> BTreeMap<Kind, u32> {
     let mut counts: BTreeMap<(Kind, u32), u32> = BTreeMap::new();
     for call in calls {
@@ -72,7 +70,7 @@ pub(super) fn by_file(calls: &[Call]) -> BTreeMap<Kind, u32> {
     most
 }
 
-/// Which of the calls of each name, counted in the first thread, are about a file of the data.
+/// For each system call, returns the ordinals of the main thread's calls that touch a data file.
 pub(super) fn of_first_thread(calls: &[Call]) -> BTreeMap<Kind, Vec<u32>> {
     let mut counts: BTreeMap<&str, u32> = BTreeMap::new();
     let mut found: BTreeMap<Kind, Vec<u32>> = BTreeMap::new();

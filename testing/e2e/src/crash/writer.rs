@@ -1,5 +1,5 @@
-//! Shell. One client: writes its own keys on whichever server owns them, reads them back, and
-//! writes down in its [`Book`] what it was told.
+//! Shell. The crash tests' client. Writes and reads its own keys on whichever shard owns them, and
+//! records the outcomes in its [`Book`].
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,31 +14,31 @@ use crate::client_error::ErrorKind;
 use crate::random::Random;
 use crate::resp::{Answer, Client, frame};
 
-/// How long a client waits where no server takes its commands.
+/// Backoff when no shard accepts commands.
 const PAUSE: Duration = Duration::from_millis(1);
-/// Commands in one pipeline at most, each to a key of its own.
+/// Maximum pipeline depth. Each command in a pipeline uses a different key.
 const MAX_PIPELINE: u32 = 8;
-/// One write of so many has a large value, which takes several pages of a journal.
+/// One in this many writes has a large value that spans several WAL pages.
 const LARGE_EVERY: u32 = 32;
 const LARGE_BYTES: u32 = 40_000;
 const SMALL_BYTES: u32 = 400;
-/// How many keys are read at a time.
+/// Pipeline depth when reading keys back.
 const READ_PIPELINE: usize = 128;
-/// How often it is looked who owns a key, before it is owned by nobody.
+/// Attempts to find a key's owner before concluding that it has none.
 const MAX_LOOKS: u32 = 5_000;
-/// A value that grew to this length is set anew.
+/// A value of this length is overwritten instead of appended to.
 const MAX_APPENDED_BYTES: usize = 4_000;
-/// An expiry that no test lives to see, in seconds.
+/// A TTL in seconds that outlasts any test.
 const EXPIRY_S: &[u8] = b"1000000";
 
-/// Where servers are, and what the clients share.
+/// State shared by all writers.
 #[derive(Clone)]
 pub(super) struct Shared {
-    /// The RESP address of each server.
+    /// The RESP address of each shard.
     pub(super) addresses: Vec<String>,
-    /// The clock of every book.
+    /// Origin of all recorded timestamps.
     pub(super) began: Instant,
-    /// Set when it is time to stop.
+    /// Set to stop the writers.
     pub(super) stop: Rc<Cell<bool>>,
 }
 
@@ -52,17 +52,16 @@ impl Shared {
 #[derive(Clone)]
 pub(super) struct Writer {
     keys: Vec<String>,
-    /// Which server is asked first for a key.
+    /// The presumed owner of each key.
     homes: BTreeMap<String, usize>,
-    /// What it knows.
     pub(super) book: Book,
     random: Random,
-    /// Makes every value another one.
+    /// Makes every value unique.
     counter: u64,
     number: u32,
 }
 
-/// A command, its key, and the state that it leaves; a read leaves none.
+/// An encoded command, its key, and the resulting state (`None` for a read).
 struct Command {
     key: String,
     state: Option<State>,
@@ -70,7 +69,7 @@ struct Command {
 }
 
 impl Writer {
-    /// A client with so many keys.
+    /// Creates a writer with `n_keys` keys of its own.
     pub(super) fn new(number: u32, n_keys: u32, seed: u64) -> Self {
         let keys: Vec<String> = (0..n_keys).map(|key| format!("w{number}:{key}")).collect();
         let mut book = Book::default();
@@ -79,7 +78,7 @@ impl Writer {
         Self { keys, homes: BTreeMap::new(), book, random, counter: 0, number }
     }
 
-    /// Works until it is time to stop. Fails where a server answers what it never should.
+    /// Sends commands until stopped. Fails on an incorrect reply.
     pub(super) async fn run(&mut self, shared: &Shared) -> anyhow::Result<()> {
         let mut connections: Vec<Option<Client>> = shared.addresses.iter().map(|_| None).collect();
         while !shared.stop.get() {
@@ -100,8 +99,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives so many commands to the first server, each when the one before is answered, as long as
-    /// it answers; whether it does.
+    /// Sends up to `count` commands to the first shard, one at a time. Returns `false` if the shard
+    /// stops replying.
     pub(super) async fn write(&mut self, count: u32, shared: &Shared) -> anyhow::Result<bool> {
         let Ok(mut client) = Client::connect(&shared.addresses[0]).await else { return Ok(false) };
         for _ in 0..count {
@@ -114,14 +113,14 @@ impl Writer {
         Ok(true)
     }
 
-    /// Which server is believed to own a key.
+    /// Returns the presumed owner of a key.
     fn home(&mut self, key: &str, n_servers: usize) -> usize {
-        // By the first assignment, or by chance: MOVED tells better.
+        // Start with a guess; a MOVED reply corrects it.
         let guess = usize::from(Point::of(key.as_bytes()).0 >> 127 == 1) % n_servers;
         *self.homes.entry(key.to_owned()).or_insert(guess)
     }
 
-    /// Some keys of one server, each once, and what is done with them.
+    /// Generates commands for distinct keys of one shard.
     fn batch(&mut self, first: String, server: usize, n_servers: usize) -> Vec<Command> {
         let mut keys = vec![first];
         for _ in 0..self.random.below(MAX_PIPELINE) {
@@ -133,7 +132,7 @@ impl Writer {
         keys.into_iter().filter_map(|key| self.command(key)).collect()
     }
 
-    /// A command on a key whose state is known.
+    /// Generates a random command for a key. Returns `None` if the key's state is unknown.
     fn command(&mut self, key: String) -> Option<Command> {
         let known = self.book.known(&key)?.clone();
         self.counter += 1;
@@ -157,14 +156,14 @@ impl Writer {
         Some(Command { key, state, bytes })
     }
 
-    /// A value of its own, of some length, which does not compress to nothing.
+    /// Generates a unique, incompressible value of random length.
     fn value(&mut self, token: &str) -> Vec<u8> {
         let is_large = self.random.once_in(LARGE_EVERY);
         let length = self.random.below(if is_large { LARGE_BYTES } else { SMALL_BYTES }) as usize;
         [token.as_bytes(), &self.random.bytes(length)].concat()
     }
 
-    /// Sends a batch and takes its answers; whether the connection can be used on.
+    /// Sends a batch and processes its replies. Returns whether the connection is still usable.
     async fn exchange(
         &mut self,
         client: &mut Client,
@@ -205,7 +204,7 @@ impl Writer {
         Ok(goes_on)
     }
 
-    /// Takes an answer that is no error.
+    /// Verifies a non-error reply and records the acknowledgement.
     fn take(
         &mut self,
         key: &str,
@@ -233,8 +232,8 @@ impl Writer {
     }
 }
 
-/// Reads every key with its expiry, from whichever server owns it. Fails where one answers with an
-/// error other than MOVED, or a key is owned by nobody.
+/// Reads every key and its TTL from the shard that owns it. Fails on any error reply other than
+/// MOVED, or if a key has no owner.
 pub(super) async fn read_all(
     mut keys: Vec<String>,
     addresses: &[String],
@@ -260,10 +259,10 @@ pub(super) async fn read_all(
         }
         tokio::time::sleep(PAUSE).await;
     }
-    bail!("{} keys are owned by nobody, such as {:?}", keys.len(), keys.first())
+    bail!("{} keys have no owner, such as {:?}", keys.len(), keys.first())
 }
 
-/// The state of each key at one server, or the error that it answers with.
+/// Reads the state or error reply of each key from one shard.
 pub(super) async fn states(
     client: &mut Client,
     keys: &[String],
@@ -278,7 +277,7 @@ pub(super) async fn states(
             (Answer::Bulk(Some(bytes)), Answer::Integer(left)) if left != -2 => {
                 Ok(State::Value { bytes, expires: left > 0 })
             }
-            // It may move between the two.
+            // The key may move between the two commands.
             (_, Answer::Error(text)) | (Answer::Error(text), _) => Err(text),
             (one, two) => bail!("GET and PTTL: {} and {}", one.text(), two.text()),
         });

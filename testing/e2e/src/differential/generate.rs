@@ -1,23 +1,23 @@
-//! Pure. Random steps: every command that ringkv has, with good and with bad words.
+//! Pure. Generates random test steps from ringkv's commands, with valid and invalid arguments.
 
 use std::time::Duration;
 
 use super::stream::{Request, Step, Words};
 use super::words::WordChoice;
 
-/// The most commands sent at once.
+/// Maximum pipeline depth.
 const MAX_PIPELINE: u32 = 40;
-/// How long keys of a fleeting step live.
+/// TTL of the keys in an expiry step.
 const FLEETING_MS: u64 = 15;
-/// How long such a step waits.
+/// How long an expiry step waits for its keys to expire.
 const FLEETING_WAIT: Duration = Duration::from_millis(40);
-/// The most keys of one command.
+/// Maximum number of keys in one command.
 const MANY: u32 = 6;
 
-/// The longest word of a command that is made wrong.
+/// Commands with a longer argument are not mutated.
 const MAX_SPOILT_WORD_BYTES: usize = 1_000;
 
-/// A kind of word, or of several.
+/// The kind of an argument, or of a group of arguments.
 #[derive(Clone, Copy, Debug)]
 enum Part {
     Key,
@@ -34,9 +34,9 @@ enum Part {
     Pattern,
     Keys,
     Pairs,
-    /// A key that lives together with all others of this kind.
+    /// A key with the shared hash tag.
     Tagged,
-    /// Several of them, with values.
+    /// Key-value pairs whose keys have the shared hash tag.
     TaggedPairs,
     SetOptions,
     GetExOptions,
@@ -50,7 +50,7 @@ use Part::{
     Word,
 };
 
-/// Every command on keys, and how often it comes.
+/// Command templates: relative weight, name and arguments.
 const COMMANDS: &[(u32, &str, &[Part])] = &[
     (6, "GET", &[Key]),
     (10, "SET", &[Key, Value]),
@@ -158,11 +158,11 @@ const COMMANDS: &[(u32, &str, &[Part])] = &[
     (1, "FLUSHALL", &[Value]),
 ];
 
-/// Words that something else may be exchanged for, or that may be put in.
+/// Arguments that a mutation may substitute or append.
 const BAD_WORDS: [&str; 12] =
     ["", "NX", "XX", "EX", "PX", "GET", "KEEPTTL", "GT", "COUNT", "-1", "syntax", "\u{0}"];
 
-/// How it is looked whether a key is still there.
+/// Commands that probe whether a key has expired.
 const LOOKS: [&str; 12] = [
     "GET",
     "TTL",
@@ -178,19 +178,18 @@ const LOOKS: [&str; 12] = [
     "TOUCH",
 ];
 
-/// One step after the other, without end.
+/// An endless generator of steps.
 pub(super) struct Steps {
     random: WordChoice,
     n_fleeting: u64,
 }
 
 impl Steps {
-    /// Begins with a seed.
     pub(super) fn new(seed: u64) -> Self {
         Self { random: WordChoice::new(seed), n_fleeting: 0 }
     }
 
-    /// The next one.
+    /// Generates the next step.
     pub(super) fn step(&mut self) -> Step {
         match self.random.below(200) {
             0..2 => self.fleeting(),
@@ -212,7 +211,7 @@ impl Steps {
         let mut requests = Vec::new();
         for _ in 0..length {
             let request = self.request();
-            // Its result may be set right afterwards, so nothing may come in between.
+            // Its result may need correcting before the next command, so it ends the pipeline.
             let is_last = request.name() == b"INCRBYFLOAT";
             requests.push(request);
             if is_last {
@@ -225,7 +224,7 @@ impl Steps {
     fn request(&mut self) -> Request {
         loop {
             let mut words = self.command();
-            // A long value may not come to stand where a key is: ringkv takes no key so long.
+            // A mutation must not move a long value into a key position: ringkv limits key length.
             let is_short = words.iter().all(|word| word.len() <= MAX_SPOILT_WORD_BYTES);
             if is_short && self.random.once_in(8) {
                 self.spoil(&mut words);
@@ -292,7 +291,7 @@ impl Steps {
         }
     }
 
-    /// Some of the flags, and an expiry.
+    /// Appends random flags and expiry options.
     fn options(&mut self, flags: &[&str], words: &mut Words) {
         for _ in 0..self.random.below(3) {
             if self.random.once_in(2) {
@@ -310,7 +309,7 @@ impl Steps {
         }
     }
 
-    /// Makes a command wrong, most likely.
+    /// Mutates a command, which usually makes it invalid.
     fn spoil(&mut self, words: &mut Words) {
         let places = u32::try_from(words.len()).unwrap_or(u32::MAX);
         let place = self.random.below(places) as usize;
@@ -375,7 +374,7 @@ impl Steps {
         words
     }
 
-    /// Frames, some of them damaged.
+    /// Generates raw frames, some of them malformed.
     fn raw(&mut self) -> Vec<u8> {
         let starts: [&[u8]; 22] = [
             b"*x\r\n",
@@ -427,8 +426,8 @@ impl Steps {
     }
 }
 
-/// Whether the state would still be the same afterwards, by what is documented: commands over keys
-/// that may live on different servers are refused as a whole.
+/// Whether both servers would be in the same state after the command. As documented, ringkv rejects
+/// atomic commands whose keys may belong to different shards.
 fn may_be_sent(words: &[Vec<u8>]) -> bool {
     let name = words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default();
     let is_tagged = |key: &Vec<u8>| key.starts_with(b"{t}");

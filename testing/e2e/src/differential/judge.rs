@@ -1,20 +1,20 @@
-//! Pure. Whether two answers agree: byte by byte, but for the differences that are written down
-//! here.
+//! Pure. Compares the replies of ringkv and Redis byte for byte, apart from the known differences
+//! listed in [`Difference`].
 
 use super::stream::Request;
 use crate::resp::{Answer, read};
 
-/// How far apart the clocks of two servers may seem: the time between the execution of the same
-/// command by the one and by the other, on a machine that is busy.
+/// Tolerance for time-dependent replies. It covers the delay between the two servers executing the
+/// same command on a busy machine.
 const CLOCKS_APART_MS: i64 = 10_000;
-/// The relative error of a sum that Redis computes with the long doubles of the platform.
+/// Relative error of a sum that Redis computes with the platform's long double.
 const LONG_DOUBLE_ERROR: f64 = 1e-15;
 
 const PROTOCOL_ERROR: &[u8] = b"-ERR Protocol error: ";
-/// How much of an error that repeats what was sent is the server's own, at least.
+/// Minimum common prefix of two errors that echo the client's input.
 const SAME_ERROR_BYTES: usize = 20;
 
-/// A difference that is meant; [`Difference::reason`] says of which commands and why.
+/// An intentional difference from Redis, explained by [`Difference::reason`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Difference {
     Clock,
@@ -29,7 +29,7 @@ pub(super) enum Difference {
 }
 
 impl Difference {
-    /// Which commands it concerns and why it is meant.
+    /// Names the affected commands and explains the difference.
     pub(super) const fn reason(self) -> &'static str {
         match self {
             Self::Clock => "TTL, PTTL, EXPIRETIME, PEXPIRETIME, TIME: the two clocks differ",
@@ -38,37 +38,37 @@ impl Difference {
                 "INCRBYFLOAT: ringkv adds decimal numbers exactly; Redis adds them with the long \
                  doubles of the platform, whose last digits differ between platforms"
             }
-            Self::LongerError => "over-long strings: the same words, and then what to do",
+            Self::LongerError => "over-long strings: ringkv appends a remedy to the error",
             Self::NoText => {
-                "errors that repeat what was sent: bytes that are no text are shown as such; Redis \
-                 repeats them as they are, up to the first zero"
+                "errors that echo the input: ringkv substitutes non-text bytes; Redis \
+                 echoes them unchanged, up to the first NUL"
             }
             Self::Cursor => {
-                "SCAN: a cursor that is no plain number is refused; Redis takes the empty one and \
-                 negative ones"
+                "SCAN: ringkv accepts only digits as a cursor; Redis also accepts empty and \
+                 negative cursors"
             }
-            Self::Expired => "DBSIZE: Redis counts expired keys until it meets them",
+            Self::Expired => "DBSIZE: Redis counts expired keys until it removes them",
             Self::Strict => {
-                "frames: what follows a number or an argument has to be CRLF; Redis skips any two \
+                "frames: ringkv requires CRLF after a length or an argument; Redis skips any two \
                  bytes there"
             }
-            Self::Identity => "HELLO: the number of the connection is each server's own",
+            Self::Identity => "HELLO: each server assigns its own connection IDs",
         }
     }
 }
 
-/// What came out of a comparison.
+/// The result of comparing two replies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// The same bytes.
+    /// The replies are identical.
     Equal,
-    /// A difference that is meant.
+    /// An intentional difference.
     Known(Difference),
-    /// Another one.
+    /// An unexpected difference.
     Different,
 }
 
-/// Compares the answers to a command.
+/// Compares the replies to a command.
 pub(super) fn judge(request: &Request, ours: &[u8], theirs: &[u8]) -> Verdict {
     if ours == theirs {
         return Verdict::Equal;
@@ -96,7 +96,7 @@ pub(super) fn judge(request: &Request, ours: &[u8], theirs: &[u8]) -> Verdict {
         .map_or(Verdict::Different, Verdict::Known)
 }
 
-/// Compares all that came over a connection on which any bytes were sent.
+/// Compares everything that the servers returned on a connection that was sent raw bytes.
 pub(super) fn judge_bytes(sent: &[u8], ours: &[u8], theirs: &[u8]) -> Verdict {
     if ours == theirs {
         return Verdict::Equal;
@@ -123,14 +123,14 @@ pub(super) fn judge_bytes(sent: &[u8], ours: &[u8], theirs: &[u8]) -> Verdict {
     odd.unwrap_or(Verdict::Known(known))
 }
 
-/// Whether a line or an argument does not end as it has to.
+/// Whether any line or argument lacks a proper CRLF terminator.
 fn is_loose(sent: &[u8]) -> bool {
     let pairs = [b' '].iter().chain(sent).zip(sent.iter().chain(b" "));
     let is_bare = |(before, byte): (&u8, &u8)| (*before == b'\r') != (*byte == b'\n');
     pairs.into_iter().any(is_bare) || (0..sent.len()).any(|at| is_longer_than_it_says(&sent[at..]))
 }
 
-/// Whether these bytes begin with an argument behind whose length no CRLF stands.
+/// Whether `bytes` starts with a bulk string that has no CRLF after its declared length.
 fn is_longer_than_it_says(bytes: &[u8]) -> bool {
     let Some(rest) = bytes.strip_prefix(b"$") else { return false };
     let n_digits = rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
@@ -147,7 +147,7 @@ fn frames(mut bytes: &[u8]) -> anyhow::Result<Vec<&[u8]>> {
         frames.push(&bytes[..end]);
         bytes = &bytes[end..];
     }
-    anyhow::ensure!(bytes.is_empty(), "a part of a frame");
+    anyhow::ensure!(bytes.is_empty(), "incomplete frame");
     Ok(frames)
 }
 
@@ -163,7 +163,7 @@ fn clock(ours: &Answer, theirs: &Answer, unit_ms: i64) -> Option<Difference> {
     (*ours > 0 && *theirs > 0 && near).then_some(Difference::Clock)
 }
 
-/// Whether both are strings, or both are lists of as many strings.
+/// Whether both are bulk strings, or arrays with the same structure.
 fn same_shape(ours: &Answer, theirs: &Answer) -> bool {
     match (ours, theirs) {
         (Answer::Bulk(Some(_)), Answer::Bulk(Some(_))) => true,
@@ -196,7 +196,7 @@ fn longer_error(ours: &Answer, theirs: &Answer) -> Option<Difference> {
     (is_known && ours.starts_with(theirs)).then_some(Difference::LongerError)
 }
 
-/// Whether the errors are the same as far as they are not the client's own bytes.
+/// Accepts errors with a common prefix if the request has non-printable bytes that they may echo.
 fn no_text(request: &Request, ours: &Answer, theirs: &Answer) -> Option<Difference> {
     let (Answer::Error(ours), Answer::Error(theirs)) = (ours, theirs) else { return None };
     let same = ours.bytes().zip(theirs.bytes()).take_while(|(ours, theirs)| ours == theirs).count();
@@ -212,7 +212,7 @@ fn odd_cursor(request: &Request, ours: &Answer) -> Option<Difference> {
     (is_refused && !is_plain).then_some(Difference::Cursor)
 }
 
-/// Whether both are a page of a SCAN.
+/// Accepts any two replies that are both SCAN pages.
 fn page(ours: &Answer, theirs: &Answer) -> Option<Difference> {
     let is_page =
         |reply: &Answer| matches!(reply.items(), [Answer::Bulk(Some(_)), Answer::Array(_)]);
@@ -243,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_is_meant_may_differ() {
+    fn only_known_differences_are_accepted() {
         check("TTL a", ":100\r\n", ":101\r\n", Some(Clock));
         check("TTL a", ":100\r\n", ":200\r\n", None);
         check("TTL a", ":-1\r\n", ":-2\r\n", None);

@@ -1,4 +1,4 @@
-//! Pure. What is sent to both servers, step by step; and the fewest steps that still fail.
+//! Pure. The steps of a differential test, and the shrinking of a failing sequence of steps.
 
 use std::fmt;
 use std::fmt::Write as _;
@@ -6,35 +6,35 @@ use std::time::Duration;
 
 use crate::resp::frame;
 
-/// How much of a word is printed.
+/// Arguments are truncated to this length when printed.
 const WORD_BYTES_SHOWN: usize = 120;
 
-/// The words of one command, its name first.
+/// A command's name followed by its arguments.
 pub(super) type Words = Vec<Vec<u8>>;
 
-/// One command, in one of its two forms.
+/// One command, in array or inline form.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) words: Words,
-    /// As a line of text, quoted where it has to be.
+    /// Whether to send it as an inline command, quoted as needed.
     pub(super) inline: bool,
 }
 
-/// What is sent at once, and compared before anything else is sent.
+/// A unit of the test, whose replies are compared before the next step is sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Commands, sent together.
+    /// Pipelined commands.
     Pipeline(Vec<Request>),
-    /// Commands that give keys a short time to live; commands after it is over.
+    /// Commands that set short TTLs, followed by commands sent after those have expired.
     Fleeting { before: Vec<Request>, wait: Duration, after: Vec<Request> },
-    /// `SCAN` with these words behind its cursor, over all keys.
+    /// A full `SCAN` iteration with these arguments after the cursor.
     Scan(Words),
-    /// Bytes on a connection of their own, which ends with them.
+    /// Raw bytes sent on a dedicated connection, which is then closed.
     Raw(Vec<u8>),
 }
 
-/// Takes steps out of a stream as long as `replay` finds something in it, pipelines taken apart
-/// where that does no harm; what is left, and what is found in that.
+/// Shrinks a failing stream: splits its pipelines and removes steps as long as `replay` still
+/// reports a failure. Returns the remaining steps and their failure.
 pub(super) async fn shortest<T>(
     mut steps: Vec<Step>,
     mut found: T,
@@ -64,7 +64,7 @@ pub(super) async fn shortest<T>(
 }
 
 impl Step {
-    /// The same, each command of a pipeline by itself.
+    /// Splits a pipeline into one step per command.
     fn apart(&self) -> Vec<Self> {
         match self {
             Self::Pipeline(requests) => {
@@ -76,12 +76,12 @@ impl Step {
 }
 
 impl Request {
-    /// As an array of strings.
+    /// Creates a request in array form.
     pub(super) fn new(words: Words) -> Self {
         Self { words, inline: false }
     }
 
-    /// Its bytes.
+    /// Encodes the request for the wire.
     pub(super) fn encode(&self) -> Vec<u8> {
         if self.inline {
             let words: Vec<String> = self.words.iter().map(|word| quoted(word)).collect();
@@ -91,13 +91,13 @@ impl Request {
         frame(&words)
     }
 
-    /// Its name in upper case.
+    /// Returns the command name in upper case.
     pub(super) fn name(&self) -> Vec<u8> {
         self.words.first().map(|name| name.to_ascii_uppercase()).unwrap_or_default()
     }
 }
 
-/// A word as redis-cli and inline commands take it.
+/// Quotes an argument for redis-cli or an inline command.
 fn quoted(word: &[u8]) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:*+{}[]^?".contains(byte);
     if !word.is_empty() && word.iter().all(plain) {
@@ -137,14 +137,14 @@ impl fmt::Display for Step {
             requests.iter().try_for_each(|request| writeln!(f, "    {request}"))
         };
         match self {
-            Self::Pipeline(requests) => list(f, "at once", requests),
+            Self::Pipeline(requests) => list(f, "pipeline", requests),
             Self::Fleeting { before, wait, after } => {
-                list(f, "at once", before)?;
-                list(f, &format!("after {wait:?}, at once"), after)
+                list(f, "pipeline", before)?;
+                list(f, &format!("pipeline after {wait:?}"), after)
             }
             Self::Scan(words) => {
                 let words = [vec![b"SCAN".to_vec(), b"0".to_vec()], words.clone()].concat();
-                writeln!(f, "  over all keys: {}", Request::new(words))
+                writeln!(f, "  full scan: {}", Request::new(words))
             }
             Self::Raw(bytes) => writeln!(f, "  bytes: {}", bytes.escape_ascii()),
         }
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_matters_is_left() -> anyhow::Result<()> {
+    fn shrinking_keeps_only_the_steps_that_cause_the_failure() -> anyhow::Result<()> {
         let mut steps: Vec<Step> = (0..50).map(|_| pipeline(&["PING", "ECHO"])).collect();
         steps[7] = pipeline(&["A", "SET", "B"]);
         steps[31] = pipeline(&["C", "D", "GET", "E"]);

@@ -1,22 +1,19 @@
-//! Pure. The words of random commands: keys, values, numbers and options, good ones and bad ones.
+//! Pure. Generates valid and invalid command arguments: keys, values, numbers and options.
 
 use std::ops::{Deref, DerefMut};
 
 use crate::random::Random;
 
-/// Ordinary keys.
+/// Number of ordinary keys.
 const KEYS: u32 = 24;
-/// Bytes of a long value.
 const LONG_VALUE_BYTES: u32 = 8 * 1024;
-/// Bytes of a very long value.
 const HUGE_VALUE_BYTES: u32 = 1024 * 1024;
-/// The farthest offset that is written to on purpose.
+/// Limit on the offsets of intentionally valid writes.
 const MAX_OFFSET: u32 = 200_000;
-/// The first of the Unix times to which expiries are set: far from now, so that it does not matter
-/// that the clocks of two servers differ.
+/// Earliest future expiry, as a Unix time. It is far enough away that clock skew does not matter.
 const FIRST_EXPIRY_SECONDS: u64 = 2_200_000_000;
 
-/// Numbers at which something may break.
+/// Integer edge cases and malformed integers.
 const ODD_NUMBERS: [&str; 30] = [
     "0",
     "-0",
@@ -50,13 +47,13 @@ const ODD_NUMBERS: [&str; 30] = [
     "1\u{0}",
 ];
 
-/// Numbers with a fraction, and what is none.
+/// Floating-point edge cases and malformed floats.
 const ODD_FLOATS: [&str; 23] = [
     "0.1", "-0.25", ".5", "1.", "-.5", "1e3", "1e-3", "3.0e0", "+2.5", "inf", "-inf", "Infinity",
     "nan", "NaN", "1e5000", "-1e5000", "1e-400", "", " 1", "1 ", "1.2.3", "abc", "1e",
 ];
 
-/// Chooses words.
+/// A random generator of arguments.
 pub(super) struct WordChoice(Random);
 
 impl Deref for WordChoice {
@@ -78,12 +75,12 @@ impl WordChoice {
         Self(Random::new(seed))
     }
 
-    /// One of several words.
+    /// Picks one of the given strings.
     pub(super) fn word_of(&mut self, several: &[&str]) -> Vec<u8> {
         self.one_of(several).as_bytes().to_vec()
     }
 
-    /// A key, most often one that was used before.
+    /// Picks a key from a small set, so that keys are often reused.
     pub(super) fn key(&mut self) -> Vec<u8> {
         match self.below(20) {
             0 => Vec::new(),
@@ -96,12 +93,12 @@ impl WordChoice {
         }
     }
 
-    /// A key that lives together with all others of this kind.
+    /// Picks a key with the shared hash tag, which places all such keys on one shard.
     pub(super) fn tagged_key(&mut self) -> Vec<u8> {
         format!("{{t}}{}", self.below(KEYS)).into_bytes()
     }
 
-    /// A value of any kind.
+    /// Generates a value: a number, an empty string, or random bytes.
     pub(super) fn value(&mut self) -> Vec<u8> {
         match self.below(100) {
             0..30 => self.small_number().into_bytes(),
@@ -115,7 +112,7 @@ impl WordChoice {
         }
     }
 
-    /// Up to so many random bytes; in half of the cases printable.
+    /// Generates up to `max` random bytes, printable half of the time.
     pub(super) fn some_bytes(&mut self, max: u32) -> Vec<u8> {
         let length = self.below(max + 1) as usize;
         let printable = self.once_in(2);
@@ -126,7 +123,7 @@ impl WordChoice {
         bytes
     }
 
-    /// An amount to add.
+    /// Generates an integer, occasionally an edge case.
     pub(super) fn number(&mut self) -> Vec<u8> {
         if self.once_in(6) {
             return self.word_of(&ODD_NUMBERS);
@@ -139,7 +136,7 @@ impl WordChoice {
         number.to_string()
     }
 
-    /// A number with a fraction.
+    /// Generates a floating-point number, occasionally an edge case.
     pub(super) fn float(&mut self) -> Vec<u8> {
         match self.below(4) {
             0 => self.word_of(&ODD_FLOATS),
@@ -149,7 +146,7 @@ impl WordChoice {
         }
     }
 
-    /// A place in a string, often one from its end.
+    /// Generates a string index, often a negative one.
     pub(super) fn place(&mut self) -> Vec<u8> {
         match self.below(10) {
             0 => self.word_of(&ODD_NUMBERS),
@@ -158,8 +155,7 @@ impl WordChoice {
         }
     }
 
-    /// A place to write at; never one so far that it makes a value longer than ringkv takes and
-    /// Redis does not mind.
+    /// Generates a write offset. It never yields a value size that only Redis would accept.
     pub(super) fn offset(&mut self) -> Vec<u8> {
         match self.below(20) {
             0 => self.word_of(&["-1", "abc", "", "536870912", "9223372036854775807", "01"]),
@@ -168,7 +164,7 @@ impl WordChoice {
         }
     }
 
-    /// A place among the bits of a string, with the same care.
+    /// Generates a bit offset, with the same restriction as [`Self::offset`].
     pub(super) fn bit(&mut self) -> Vec<u8> {
         match self.below(20) {
             0 => self.word_of(&["-1", "abc", "", "9223372036854775807", "01", "#-1", "#x"]),
@@ -177,7 +173,7 @@ impl WordChoice {
         }
     }
 
-    /// A time to live: long, over, or not one.
+    /// Generates a TTL that is long, negative or an edge case.
     pub(super) fn time_to_live(&mut self, units_per_second: u64) -> Vec<u8> {
         if self.once_in(8) {
             return self.word_of(&ODD_NUMBERS);
@@ -189,7 +185,7 @@ impl WordChoice {
         (seconds * units_per_second).to_string().into_bytes()
     }
 
-    /// A Unix time: far off, long ago, or not one.
+    /// Generates a Unix time that is far in the future, in the past, or an edge case.
     pub(super) fn unix_time(&mut self, units_per_second: u64) -> Vec<u8> {
         if self.once_in(8) {
             return self.word_of(&ODD_NUMBERS);
@@ -204,7 +200,7 @@ impl WordChoice {
         (seconds * units_per_second + rest).to_string().into_bytes()
     }
 
-    /// A pattern of keys.
+    /// Picks a glob pattern.
     pub(super) fn pattern(&mut self) -> Vec<u8> {
         let patterns: [&[u8]; 18] = [
             b"*", b"k*", b"k1?", b"k[0-3]", b"k[^0-3]", b"k[13]*", b"*1", b"?", b"", b"\\k*",
@@ -213,7 +209,7 @@ impl WordChoice {
         self.one_of(&patterns).to_vec()
     }
 
-    /// A word in another case, now and then.
+    /// Returns `word`, sometimes in lower or mixed case.
     pub(super) fn cased(&mut self, word: &str) -> Vec<u8> {
         match self.below(4) {
             0 => word.to_ascii_lowercase().into_bytes(),

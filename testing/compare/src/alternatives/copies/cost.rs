@@ -1,10 +1,10 @@
-//! Pure. What three copies cost beside one.
+//! Pure. Tabulates the cost of a replication factor of 3 relative to no replication.
 
 use crate::alternatives::cell::ONE_COPY;
 use crate::alternatives::results::{Row, Sample};
 use crate::table::{markdown, number};
 
-/// A figure with three copies and with one.
+/// One metric, measured with three replicas and with one, in that order.
 pub(crate) struct Cost {
     pub(super) servers: usize,
     pub(super) what: String,
@@ -12,7 +12,7 @@ pub(crate) struct Cost {
 }
 
 impl Cost {
-    /// Throughput and latency of a cell.
+    /// Extracts a cell's throughput and latencies. Empty if the row has no unreplicated side.
     pub(super) fn of(servers: usize, row: &Row) -> Vec<Self> {
         let Some((one, _)) = row.sides().find(|(_, name)| *name == ONE_COPY) else {
             return Vec::new();
@@ -30,7 +30,7 @@ impl Cost {
     }
 }
 
-/// All of them for people.
+/// Formats the costs as a Markdown table.
 pub(crate) fn table(costs: &[Cost]) -> String {
     let line = |Cost { servers, what, figures: [three, one] }: &Cost| {
         [servers.to_string(), what.clone(), number(*one), number(*three), number(three / one)]

@@ -1,7 +1,7 @@
-//! Pure. As much of HTTP/2, gRPC and Protocol Buffers as etcd's Put needs. Unlike with a library,
-//! requests can be made before the clock starts, as those of the other sides are.
+//! Pure. The subset of HTTP/2, gRPC and Protocol Buffers that etcd's Put needs. Unlike a client
+//! library, it can encode requests before timing starts, as is done for the other systems.
 
-/// What may be sent at once without minding the size of frames and flow control.
+/// Largest batch that can be sent without handling frame size limits and flow control.
 pub(crate) const MAX_BYTES: usize = 16_384;
 
 const DATA: u8 = 0;
@@ -16,17 +16,17 @@ const ACK: u8 = 1;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 
-/// In HPACK: POST, http, and four fields for the server to remember.
+/// HPACK block with POST, http, and four fields to add to the server's dynamic table.
 const FIRST_HEADERS: &[u8] = b"\x83\x86\x44\x14/etcdserverpb.KV/Put\x41\x09localhost\
     \x5f\x10application/grpc\x40\x02te\x08trailers";
-/// The same by their numbers.
+/// The same headers as indexes into the HPACK tables.
 const LATER_HEADERS: &[u8] = b"\x83\x86\xc1\xc0\xbf\xbe";
 
-/// What a frame of the server is.
+/// The kind of a frame received from the server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Head {
     Answer,
-    /// Of a call.
+    /// Trailers, which end a call.
     End,
     Settings,
     Ping,
@@ -35,7 +35,7 @@ pub(super) enum Head {
 }
 
 impl Head {
-    /// With the number of bytes that follow.
+    /// Parses a frame header into its kind and payload length in bytes.
     pub(super) const fn parse([high, middle, low, kind, flags, ..]: [u8; 9]) -> (Self, usize) {
         let head = match kind {
             DATA => Self::Answer,
@@ -49,7 +49,7 @@ impl Head {
     }
 }
 
-/// Begins a connection, with room for all answers that will come.
+/// Encodes the connection preface, with a flow control window large enough for all responses.
 pub(super) fn greeting() -> Vec<u8> {
     let room = frame(WINDOW_UPDATE, 0, 0, &(1_u32 << 30).to_be_bytes());
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), frame(SETTINGS, 0, 0, &[]), room].concat()
@@ -63,7 +63,7 @@ pub(super) fn pong(ping: &[u8]) -> Vec<u8> {
     frame(PING, ACK, 0, ping)
 }
 
-/// The call of that number on its connection, from 0 on.
+/// Encodes a Put. `call` numbers the calls on a connection, starting at 0.
 pub(crate) fn put(call: u32, key: &[u8], value: &[u8]) -> Vec<u8> {
     let (stream, request) = (2 * call + 1, [field(1, key), field(2, value)].concat());
     let message = [&[0][..], &(request.len() as u32).to_be_bytes(), &request].concat();
@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_put_is_two_frames_on_a_stream_of_its_own() {
+    fn a_put_is_two_frames_on_a_new_stream() {
         let data = b"\0\0\x0b\0\x01\0\0\0\x03\0\0\0\0\x06\x0a\x01k\x12\x01v";
         let expected = [b"\0\0\x06\x01\x04\0\0\0\x03", LATER_HEADERS, data].concat();
         assert_eq!(put(1, b"k", b"v"), expected);

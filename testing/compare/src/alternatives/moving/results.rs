@@ -1,56 +1,56 @@
-//! Pure. What moving data from three servers to four has taken, beside its goals.
+//! Pure. Results of the rebalance benchmark, and the goals they are checked against.
 
 use crate::goals::{Figure, Goal};
 use crate::rounds::Rounds;
 use crate::table::{markdown, number};
 use crate::traffic::Seen;
 
-/// How many times as fast as the Redis Cluster data moves at the least.
+/// Minimum transfer rate relative to Redis Cluster.
 const MIN_RATIO: f64 = 5.0;
-/// The least share of its throughput that the foreground keeps while data moves, and the most by
-/// which its p99 grows.
+/// Minimum fraction of client throughput retained during a rebalance, and the maximum factor by
+/// which p99 latency may grow.
 const MIN_KEPT: f64 = 0.8;
 const MAX_P99_GROWTH: f64 = 2.0;
-/// The longest pauses of writes: all but one in a hundred, and all; milliseconds.
+/// Limits on the p99 and the maximum write pause, in milliseconds.
 pub(crate) const MAX_PAUSE_MS: [f64; 2] = [20.0, 50.0];
 
-/// One move.
+/// Measurements of one rebalance.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Move {
     pub(crate) side: &'static str,
-    /// Keys that have another server now, and their bytes with those of their values.
+    /// Keys that changed owner, and their size including values.
     pub(crate) keys: u64,
     pub(crate) bytes: u64,
-    /// As whoever asks for it has to wait.
+    /// Wall-clock duration of the command.
     pub(crate) seconds: f64,
-    /// Processor time of all servers meanwhile.
+    /// CPU time of all processes during the rebalance.
     pub(crate) cpu_seconds: f64,
-    /// The time that ringkv says: without the start of the new server, and of the command.
+    /// Duration reported by ringkv, which excludes starting the command and the new shard.
     pub(crate) own_seconds: Option<f64>,
-    /// How long writes were held up: all but one in a hundred of the pauses, and the longest.
+    /// The p99 and the maximum write pause.
     pub(crate) pause_ms: Option<[f64; 2]>,
-    /// What clients saw before and meanwhile, if there were any.
+    /// Client statistics before and during the rebalance, if it ran under load.
     pub(crate) seen: Option<[Seen; 2]>,
 }
 
 impl Move {
-    /// Megabytes a second.
+    /// Transfer rate in MB/s.
     fn rate(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.seconds
     }
 
-    /// The same of the time that ringkv says.
+    /// Transfer rate in MB/s, based on the duration that ringkv reports.
     fn own_rate(&self) -> f64 {
         self.bytes as f64 / 1e6 / self.own_seconds.unwrap_or(f64::NAN)
     }
 
-    /// A figure of what clients saw meanwhile, by that of before.
+    /// Ratio of a client metric during the rebalance to its value before.
     fn change(&self, figure: fn(&Seen) -> f64) -> f64 {
         self.seen.map_or(f64::NAN, |[before, during]| figure(&during) / figure(&before))
     }
 }
 
-/// All rounds of one size of values, with a load or without; ringkv, then Redis.
+/// All rounds for one value size, idle or under load. Side 0 is ringkv and side 1 is Redis.
 #[derive(Clone, Debug)]
 pub(crate) struct Moves {
     pub(crate) value_bytes: u32,
@@ -63,7 +63,7 @@ impl Moves {
         format!("{} B, {}", self.value_bytes, if self.is_loaded { "under load" } else { "idle" })
     }
 
-    /// What was agreed for ringkv.
+    /// Pairs ringkv's results with their goals.
     pub(crate) fn goals(&self) -> Vec<Figure> {
         let figure =
             |what, value, goal| Figure::new(format!("{}: {what}", self.name()), value, goal);
@@ -73,7 +73,7 @@ impl Moves {
         if !self.is_loaded {
             let least = if self.value_bytes >= 1_024 { 150.0 } else { 40.0 };
             let rate = median(&Move::own_rate);
-            return vec![ratio, figure("MB/s, own count", rate, Goal::AtLeast(least))];
+            return vec![ratio, figure("MB/s, self-reported", rate, Goal::AtLeast(least))];
         }
         let kept = median(&|it| it.change(|seen| seen.per_second));
         let growth = median(&|it| it.change(|seen| seen.p99_ms));
@@ -82,10 +82,10 @@ impl Moves {
         let errors: u64 = errors.map(|seen| seen.errors).sum();
         vec![
             ratio,
-            figure("share of throughput that clients keep", kept, Goal::AtLeast(MIN_KEPT)),
-            figure("their p99, during ÷ before", growth, Goal::AtMost(MAX_P99_GROWTH)),
-            figure("ms of write pause, p99", pause(0), Goal::AtMost(MAX_PAUSE_MS[0])),
-            figure("ms of write pause, longest", pause(1), Goal::AtMost(MAX_PAUSE_MS[1])),
+            figure("fraction of client throughput retained", kept, Goal::AtLeast(MIN_KEPT)),
+            figure("client p99, during ÷ before", growth, Goal::AtMost(MAX_P99_GROWTH)),
+            figure("write pause, p99, ms", pause(0), Goal::AtMost(MAX_PAUSE_MS[0])),
+            figure("write pause, max, ms", pause(1), Goal::AtMost(MAX_PAUSE_MS[1])),
             figure("errors", errors as f64, Goal::AtMost(0.0)),
         ]
     }
@@ -111,18 +111,18 @@ impl Moves {
     }
 }
 
-/// All of them for people, a line for each side.
+/// Formats the results as a Markdown table with one row per side.
 pub(crate) fn table(moves: &[Moves]) -> String {
     let heads = [
         "values",
         "side",
         "s",
-        "s, own count",
+        "s, self-reported",
         "MB/s",
         "keys/s",
         "CPU s, load included",
-        "clients' requests/s: before, during",
-        "their p99 ms",
+        "client requests/s: before, during",
+        "client p99 ms",
     ];
     let lines = moves.iter().flat_map(|moves| [0, 1].map(|side| moves.line(side)));
     markdown(heads, &lines.collect::<Vec<_>>())
@@ -135,7 +135,7 @@ mod tests {
     use super::*;
     use crate::goals::missed;
 
-    /// Moves of 300 MB in so many seconds; clients saw so many requests a second, and that p99.
+    /// Builds results for a 300 MB rebalance. Client statistics are (requests/s, p99 in ms).
     fn moves(seconds: [f64; 2], pause_ms: [f64; 2], seen: Option<[(f64, f64); 2]>) -> Moves {
         let seen = seen
             .map(|seen| seen.map(|(per_second, p99_ms)| Seen { per_second, p99_ms, errors: 0 }));
@@ -149,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn every_goal_is_missed_by_more_than_its_number() {
+    fn goals_are_missed_only_beyond_their_thresholds() {
         let good = [(1_000.0, 1.0), (800.0, 2.0)];
         for kept in
             [moves([2.0, 10.0], [0.0; 2], None), moves([2.0, 10.0], [20.0, 50.0], Some(good))]
@@ -158,11 +158,11 @@ mod tests {
         }
         let idle = missed(&moves([4.0, 8.0], [0.0; 2], None).goals());
         assert_eq!(idle.len(), 2, "{idle:#?}");
-        assert_eq!(idle[1], "1024 B, idle: MB/s, own count: 75.00, goal at least 150");
+        assert_eq!(idle[1], "1024 B, idle: MB/s, self-reported: 75.00, goal at least 150");
         let bad = [(1_000.0, 1.0), (700.0, 2.5)];
         let mut loaded = moves([4.0, 8.0], [21.0, 51.0], Some(bad)).goals();
         assert_eq!(missed(&loaded).len(), loaded.len() - 1);
-        assert!(loaded.pop().is_some(), "the errors, of which there were none");
+        assert!(loaded.pop().is_some(), "the error count, which meets its goal");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The judge itself: what it has to notice, and what it has to let pass.
+//! Tests which outcomes the crash oracle accepts and which it rejects.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ fn value(text: &str) -> State {
     State::Value { bytes: text.as_bytes().to_vec(), expires: false }
 }
 
-/// Two keys of server 0, `a` written at 10 and 30, `b` at 20 and 40; all acknowledged 5 later, but
-/// for the last write of `b`.
+/// Two keys on shard 0: `a` is written at times 10 and 30, and `b` at 20 and 40. Each write is
+/// acknowledged 5 ns later, except the last write to `b`.
 fn book() -> Book {
     let mut book = Book::default();
     for key in ["a", "b"] {
@@ -29,7 +29,7 @@ fn check(a: State, b: State, losses: &[Loss]) -> Result<Found, String> {
 }
 
 #[test]
-fn what_was_acknowledged_must_be_there_and_what_was_not_may_be() {
+fn acknowledged_writes_must_survive_and_unacknowledged_writes_may() {
     let found = check(value("a2"), value("b2"), &[]);
     assert_eq!(found, Ok(Found { kept: 3, applied: 1, ..Found::default() }));
     let found = check(value("a2"), value("b1"), &[]);
@@ -37,16 +37,16 @@ fn what_was_acknowledged_must_be_there_and_what_was_not_may_be() {
 }
 
 #[test]
-fn a_lost_an_old_and_an_unknown_value_are_noticed() {
+fn detects_lost_stale_and_unknown_values() {
     for a in [State::Absent, value("a1"), value("a3"), value("b1")] {
         assert!(check(a.clone(), value("b1"), &[]).is_err(), "{a:?}");
     }
     let expires = State::Value { bytes: b"a2".to_vec(), expires: true };
-    assert!(check(expires, value("b1"), &[]).is_err(), "an expiry that nobody asked for");
+    assert!(check(expires, value("b1"), &[]).is_err(), "unexpected TTL");
 }
 
 #[test]
-fn a_refused_write_must_not_be_there() {
+fn a_refused_write_must_not_be_applied() {
     let mut book = book();
     book.sent("a", value("a3"), 0, 50);
     book.refused("a");
@@ -57,20 +57,20 @@ fn a_refused_write_must_not_be_there() {
 }
 
 #[test]
-fn a_power_loss_takes_the_newest_only_and_leaves_no_hole() {
+fn a_power_loss_may_lose_only_a_recent_suffix_of_writes() {
     let window = |kept_until| [Loss { server: 0, kept_until }];
     let found = check(value("a1"), value("b1"), &window(30));
     assert_eq!(found, Ok(Found { kept: 2, lost: 1, applied: 0, not_applied: 1 }));
     assert!(check(value("a1"), value("b1"), &window(36)).is_err(), "older than the window");
-    assert!(check(value("a1"), value("b2"), &window(0)).is_err(), "a later write is there");
+    assert!(check(value("a1"), value("b2"), &window(0)).is_err(), "a later write survived");
     assert!(check(value("a1"), State::Absent, &window(0)).is_ok());
     assert!(check(State::Absent, value("b1"), &window(0)).is_err(), "a hole");
     let other = [Loss { server: 1, kept_until: 0 }];
-    assert!(check(value("a1"), value("b1"), &other).is_err(), "another server lost its power");
+    assert!(check(value("a1"), value("b1"), &other).is_err(), "only another shard lost power");
 }
 
 #[test]
-fn what_was_found_once_stays() {
+fn a_checked_state_must_not_roll_back() {
     let mut book = book();
     let seen = BTreeMap::from([("a".to_owned(), value("a2")), ("b".to_owned(), value("b2"))]);
     assert!(book.check(&seen, &[]).is_ok());
@@ -80,7 +80,7 @@ fn what_was_found_once_stays() {
 }
 
 #[test]
-fn an_absent_key_is_no_proof_of_its_removal() {
+fn an_absent_key_does_not_prove_that_its_delete_survived() {
     let mut book = book();
     book.add_key("c".to_owned());
     for (state, at) in [(value("c1"), 50), (State::Absent, 60)] {

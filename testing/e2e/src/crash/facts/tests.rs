@@ -1,4 +1,4 @@
-//! That what a server forgot, and two owners of one range, are noticed.
+//! Tests that the invariants detect lost state and ranges with two owners.
 
 use serde_json::{Value, json};
 use shard_api::NodeState;
@@ -18,7 +18,7 @@ fn server(name: &str) -> Value {
     json!({ "name": name, "incarnation": format!("{:0>32}", name.len()) })
 }
 
-/// A server that owns the lower half since epoch 3, with these changes.
+/// Builds the state of a shard that owns the lower half of the ring at epoch 3, with overrides.
 fn state(name: &str, changes: Value) -> NodeState {
     let mut state = json!({
         "cluster": LOW, "server": server(name), "term": 1, "ring_epoch": 2, "admitted": true,
@@ -41,7 +41,7 @@ fn handoff(role: &str, phase: &str, finished: bool) -> Value {
 }
 
 #[test]
-fn everything_that_a_server_may_forget_is_noticed() {
+fn detects_each_kind_of_lost_state() {
     let before = state("a", json!({ "retired": 2, "handoffs": handoff("target", "owned", false) }));
     let remembered = json!({ "retired": 2, "handoffs": handoff("target", "owned", true) });
     assert_eq!(require_remembered(&before, &state("a", remembered.clone())), Ok(()));
@@ -66,7 +66,7 @@ fn everything_that_a_server_may_forget_is_noticed() {
 }
 
 #[test]
-fn a_gift_is_not_forgotten() {
+fn detects_a_given_range_that_is_owned_again() {
     let given = ranges(LOW, MIDDLE, &json!({ "epoch": 4, "target": server("b") }));
     let before = state("a", json!({ "owned": [], "given": given, "highest_epoch": 4 }));
     let back = state("a", json!({ "highest_epoch": 4 }));
@@ -76,7 +76,7 @@ fn a_gift_is_not_forgotten() {
 }
 
 #[test]
-fn two_owners_are_noticed_unless_one_of_them_is_frozen() {
+fn detects_two_owners_unless_one_is_frozen() {
     let one = state("a", json!({}));
     let upper = state("bb", json!({ "owned": ranges(ABOVE, HIGH, &json!(3)) }));
     assert_eq!(require_one_owner(&one, &upper), Ok(()));
