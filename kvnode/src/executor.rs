@@ -1,5 +1,5 @@
-//! Shell. The one place of a node where commands run: one at a time, on the data thread. So what a
-//! command checks still holds when it writes, and a change of ownership falls between two commands.
+//! Shell. Executes all of a shard's commands, one at a time, on the data thread. A command's checks
+//! therefore still hold when it writes, and ownership only changes between commands.
 
 mod capture;
 mod check;
@@ -57,23 +57,23 @@ use segments::Stats;
 use transaction::{Capture, Data, Transaction};
 use verdict::Blocked;
 
-/// Memory for so many keys is kept from command to command.
+/// Capacity of the key buffer that is retained between commands.
 const MAX_KEPT_KEYS: usize = 1_024;
 const NO_COMMAND_IN: &str = "ERR RINGKV.IN takes a database, then a command on keys";
-const DISK_FULL: &str = "ERR disk full: the volume has only its reserve left, and writes that \
-    grow the data are refused; enlarge the volume, add a server, or delete keys (their space \
-    comes back within half a minute)";
+const DISK_FULL: &str = "ERR disk full: only the volume's reserve is left, so writes that \
+    grow the data are refused; enlarge the volume, add a shard, or delete keys (their space \
+    is reclaimed within 30 seconds)";
 
-/// Who this node is.
+/// The identity of this shard.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Identity {
-    /// The cluster whose volume this is.
+    /// The cluster that the volume belongs to.
     pub(crate) cluster: ClusterId,
-    /// This server.
+    /// The shard's name and incarnation.
     pub(crate) server: Server,
 }
 
-/// See the module.
+/// Checks and executes commands, and owns the store's writer.
 pub(crate) struct Executor {
     data: Data,
     identity: Identity,
@@ -85,13 +85,13 @@ pub(crate) struct Executor {
     view: watch::Sender<PublishedView>,
     metrics: Arc<Metrics>,
     scripts: ScriptRunner,
-    /// Those of clients that are connected to this node itself.
+    /// Scripts cached for directly connected clients.
     script_texts: ScriptTexts,
-    /// That of the command at hand.
+    /// The database of the current command.
     database: u8,
-    /// Whether the last command was one of those that may take long.
+    /// Whether the last command was of a kind that can be slow.
     was_long: bool,
-    /// Kept for its memory: the keys of the command at hand.
+    /// The keys of the current command. A field, so that its allocation is reused.
     keys: Vec<RecordKey>,
 }
 
@@ -103,7 +103,7 @@ impl Executor {
         limits: ExecutorLimits,
         metrics: Arc<Metrics>,
     ) -> Self {
-        let segments = Segments::waiting("the server is starting");
+        let segments = Segments::waiting("the shard is starting");
         let stats = Stats::default();
         let view = segments.view(&identity.server, 1, &stats);
         let view = watch::Sender::new(PublishedView::new(&view));
@@ -131,7 +131,7 @@ impl Executor {
         }
     }
 
-    /// Runs one command of a connection, or says why not.
+    /// Executes one command, or returns what the connection must do or wait for instead.
     pub(crate) fn execute(
         &mut self,
         session: &mut Session,
@@ -151,7 +151,7 @@ impl Executor {
                 Unlisted::Answer(reply) => Verdict::Answer(reply, 0),
                 Unlisted::Close(reply) => {
                     let client = session.client.client_address();
-                    tracing::warn!(client, "HTTP on the port for Redis; the connection is closed");
+                    tracing::warn!(client, "closing connection: HTTP request on the RESP port");
                     Verdict::Close(reply)
                 }
             };
@@ -192,7 +192,7 @@ impl Executor {
             Kind::Server if spec.id == Id::Script => {
                 answer(self.script_texts.answer(command, scripting::check))
             }
-            // Routers keep those.
+            // Only routers keep a slow log.
             Kind::Server if spec.id == Id::SlowLog => answer(SlowLog::default().answer(command)),
             Kind::Server => {
                 answer(answer_about_server(spec.id, command, &self.with_own_facts(facts())))
@@ -203,7 +203,7 @@ impl Executor {
         outcome.unwrap_or_else(|blocked| self.settle(session, blocked))
     }
 
-    /// Whether the last command may have taken so long that others should have their turn.
+    /// Whether the last command may have been slow enough that the connection should yield.
     pub(crate) const fn was_long(&self) -> bool {
         self.was_long
     }
@@ -244,7 +244,7 @@ impl Executor {
         };
         match outcome {
             Ok(reply) => Ok(Verdict::Answer(reply, space.depends_on())),
-            // An error that says what was read waits for it as any answer does.
+            // An error can reveal what was read, so it waits for that batch like any reply.
             Err(Blocked::Failed(failure)) => {
                 Ok(Verdict::Answer(Reply::Error(failure.into_text()), space.depends_on()))
             }
@@ -252,12 +252,12 @@ impl Executor {
         }
     }
 
-    /// The records as the server's own work sees them at this time.
+    /// Starts a transaction for the shard's internal work at the given time.
     fn transaction(&mut self, now_ms: u64) -> Transaction<'_> {
         Transaction::new(&mut self.data, &self.captures, now_ms, self.limits.max_transaction_time)
     }
 
-    /// A client's view of the records, and what a script needs beside it.
+    /// Starts a transaction for a client, along with the guards and the runner that scripts need.
     fn begin<'a>(
         &'a mut self,
         marks: &'a RangeSet,
@@ -268,7 +268,7 @@ impl Executor {
         (space, Guards { hash, segments, captures, renames, marks: Some(marks) }, scripts)
     }
 
-    /// Everything that may keep a command from running, before anything of it is applied.
+    /// Runs every check that can block a command, before any of it is applied.
     fn check_keys(
         &mut self,
         session: &Session,
@@ -295,13 +295,14 @@ impl Executor {
         if self.has_backlog() { Err(Blocked::Backlog) } else { Ok(()) }
     }
 
-    /// Whether so much waits to be committed that commands have to wait.
+    /// Whether the uncommitted writes exceed their limit, so that commands must wait.
     pub(crate) fn has_backlog(&mut self) -> bool {
         self.data.writer.pending_bytes() > self.limits.max_pending_bytes
     }
 
-    /// The verdict for what did not run. A router is told at once, and the range that is refused to
-    /// it is marked; others wait for what soon may run.
+    /// Decides what happens to a blocked command. If its range is unavailable, a router gets an
+    /// immediate refusal and the range is blocked on its connection. Other clients are held if the
+    /// range is only frozen.
     fn settle(&self, session: &mut Session, blocked: Blocked) -> Verdict {
         let refusal = match blocked {
             Blocked::Failed(failure) => return answer_error(failure.into_text()),
@@ -351,13 +352,13 @@ impl Executor {
         }
     }
 
-    /// Closes the open batch, if there is anything in it; see [`Writer::seal`].
+    /// Seals the open batch unless it is empty; see [`Writer::seal`].
     pub(crate) fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
         self.data.writer.seal(patience)
     }
 
-    /// Has all writes so far synced soon, and returns the watch that tells when. `None` if replies
-    /// wait for the disk anyway.
+    /// Requests an fsync of all writes so far, and returns a watch of the newest durable batch.
+    /// Returns `None` if every reply already waits for an fsync.
     pub(crate) fn request_sync(&mut self) -> Option<watch::Receiver<BatchNo>> {
         if self.data.writer.store().durability() == Durability::Always {
             return None;
@@ -372,7 +373,7 @@ impl Executor {
         self.data.writer.store().released()
     }
 
-    /// Whether there is something to seal.
+    /// Whether the open batch contains writes.
     pub(crate) fn has_open_writes(&self) -> bool {
         self.data.writer.last_batch() == self.data.writer.open_batch()
     }
@@ -405,7 +406,7 @@ impl PieceDone {
     }
 }
 
-/// Runs a command that may run.
+/// Runs a key command that has passed all checks.
 fn run_one(
     command: &Command,
     spec: &CommandSpec,

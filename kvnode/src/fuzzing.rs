@@ -1,5 +1,5 @@
-//! Pure. What holds of this server's formats for any bytes at all. The fuzz targets ask it; a
-//! breach is a panic.
+//! Pure. Entry points for the fuzz targets of a shard's formats. Each accepts arbitrary bytes and
+//! panics if an invariant is violated.
 
 use bytes::Bytes;
 use handoff::{Decisions, invariants};
@@ -9,8 +9,7 @@ use crate::ownership::{fuzz_decisions, fuzz_segments};
 use crate::replication::fuzz_frame;
 use crate::transfer::fuzz_frames;
 
-/// A file of decisions, with and without a checksum that fits. What is read is written so that it
-/// is read alike.
+/// Parses a decisions file, with and without a valid checksum, and checks that it round-trips.
 pub fn decisions(bytes: &[u8]) {
     for decisions in fuzz_decisions(bytes) {
         let written = serde_json::to_vec(&decisions).expect("decisions are JSON");
@@ -21,12 +20,12 @@ pub fn decisions(bytes: &[u8]) {
     }
 }
 
-/// A frame between copies of a server. What is read is written so that it is read alike.
+/// Parses a replication frame and checks that it round-trips.
 pub fn copies_frame(frame: &[u8]) {
     fuzz_frame(Bytes::copy_from_slice(frame));
 }
 
-/// The frames of a handoff's stream, from both sides, one after the other.
+/// Parses a sequence of handoff frames, in both directions.
 pub fn frames(stream: &[u8]) {
     fuzz_frames(stream);
 }

@@ -1,5 +1,5 @@
-//! Shell. A node without sockets and disks, whose ways through executor, writer and formats can be
-//! measured: `testing/hot-paths` does that. Only its clock has a file.
+//! Shell. A shard without sockets or a disk store, which `testing/hot-paths` uses to measure the
+//! executor, the writer and the formats. Only its clock uses a file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -26,11 +26,11 @@ use crate::executor::{
 use crate::metrics::Metrics;
 use crate::transfer::ToTarget;
 
-/// A server of the ring owns about as many ranges.
+/// About the number of ranges that a real shard owns.
 const N_RANGES: u128 = 128;
 const UNIX_MS: u64 = 1_700_000_000_000;
 
-/// A node that owns the whole ring, in many ranges, and one router's connection to it.
+/// A shard that owns the whole ring, split into many ranges, with one router session.
 pub struct Node {
     executor: Executor,
     session: Session,
@@ -38,10 +38,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// With this empty data directory.
+    /// Creates a shard with its clock file in `directory`, which must be empty.
     ///
     /// # Panics
-    /// It cannot be read.
+    /// If the directory cannot be read.
     #[must_use]
     pub fn new(directory: &Path) -> Self {
         let engine = Arc::new(MemoryEngine::default());
@@ -69,7 +69,7 @@ impl Node {
         Self { executor, session, output: BytesMut::new() }
     }
 
-    /// Runs a command and writes its answer; whether it is one, and no error.
+    /// Runs a command and encodes its reply. Returns `false` for an error, a null or no reply.
     pub fn run(&mut self, command: &Command) -> bool {
         let Verdict::Answer(reply, _) =
             self.executor.execute(&mut self.session, command, Facts::default)
@@ -82,13 +82,13 @@ impl Node {
         !matches!(reply, Reply::Error(_) | Reply::Null)
     }
 
-    /// Closes the open batch, which is committed at once.
+    /// Seals the open batch, which commits immediately.
     pub fn seal(&mut self) {
         self.executor.seal(Patience::None);
     }
 }
 
-/// Neighbours of different epochs, which do not become one range.
+/// Adjacent ranges get different epochs, so that they are not merged.
 fn segments() -> Segments {
     let width = u128::MAX / N_RANGES + 1;
     let range = |n: u128| {
@@ -118,23 +118,23 @@ impl Clock for StandingClock {
     }
 }
 
-/// A frame of a handoff's stream with records.
+/// A handoff frame that carries records.
 pub struct Chunk(ToTarget);
 
 impl Chunk {
-    /// Of these records, which are encoded.
+    /// Creates a chunk from encoded records.
     #[must_use]
     pub fn new(records: Vec<(RecordKey, Bytes)>) -> Self {
         Self(ToTarget::Chunk(records))
     }
 
-    /// As it is sent.
+    /// Encodes the chunk in its wire format.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         self.0.encode()
     }
 
-    /// How many records there are in what was sent; none where that is no chunk.
+    /// Decodes a frame and returns its number of records, or 0 if it is not a chunk.
     #[must_use]
     pub fn n_records(sent: &Bytes) -> usize {
         match ToTarget::decode(sent.slice(LENGTH_BYTES..)) {

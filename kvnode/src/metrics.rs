@@ -1,4 +1,4 @@
-//! Shell. What the data thread counts, for /metrics and INFO.
+//! Shell. The data thread's metrics, for /metrics and INFO.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -7,10 +7,10 @@ use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Metric, Registry, Unit};
 use resp::commands::Kind;
 
-/// One metric for each value of a label.
+/// A metric family with a single label.
 pub(crate) type Labelled<M> = Family<[(&'static str, &'static str); 1], M>;
 
-/// See the module. Cheap to count into, from any thread.
+/// Command, connection and storage metrics. Cheap to update from any thread.
 #[derive(Debug)]
 pub(crate) struct Metrics {
     reads: Counter,
@@ -30,11 +30,11 @@ pub(crate) struct Metrics {
 }
 
 impl Metrics {
-    /// Registers everything that is counted here.
+    /// Creates the metrics and adds them to `registry`.
     pub(crate) fn register(registry: &mut Registry) -> Self {
         let registry = registry.sub_registry_with_prefix("ringkv");
         let commands: Labelled<Counter> =
-            register(registry, "commands", "Commands taken from clients");
+            register(registry, "commands", "Commands received from clients");
         let of_kind = |kind| commands.get_or_create(&[("kind", kind)]).clone();
         Self {
             reads: of_kind("read"),
@@ -49,7 +49,7 @@ impl Metrics {
             refused: register(
                 registry,
                 "commands_refused",
-                "Commands answered FROZEN, MOVED or LOADING",
+                "Commands rejected with FROZEN, MOVED or LOADING",
             ),
             connections: register(registry, "connections", "Open client connections"),
             total_connections: register(
@@ -60,26 +60,26 @@ impl Metrics {
             refused_connections: register(
                 registry,
                 "connections_refused",
-                "Client connections over the limit",
+                "Client connections refused because of the connection limit",
             ),
             disconnected: register(
                 registry,
                 "connections_disconnected",
-                "Client connections ended for replies that were not read",
+                "Client connections closed because of unread replies",
             ),
             batches: register(registry, "batches", "Batches of writes sealed"),
             commit_seconds: register_with_unit(
                 registry,
                 "commit",
-                "From the sealing of a batch until its writes may be answered",
+                "Time from sealing a batch until its writes can be acknowledged",
                 Unit::Seconds,
                 Histogram::new(exponential_buckets(0.000_05, 2.0, 18)),
             ),
-            keys: register(registry, "keys", "Live keys on disk, by the last count"),
+            keys: register(registry, "keys", "Live keys on disk, as of the last count"),
             bytes: register_with_unit(
                 registry,
                 "data",
-                "Bytes of live keys and values, by the last count",
+                "Bytes of live keys and values, as of the last count",
                 Unit::Bytes,
                 Gauge::default(),
             ),
@@ -98,7 +98,7 @@ impl Metrics {
         self.refused.inc();
     }
 
-    /// Records the result of a count of what is on disk.
+    /// Records the latest count of stored keys and bytes.
     pub(crate) fn set_stored(&self, keys: u64, bytes: u64) {
         self.keys.set(i64::try_from(keys).unwrap_or(i64::MAX));
         self.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
@@ -113,7 +113,7 @@ impl Metrics {
     }
 }
 
-/// A new metric that the registry shows.
+/// Creates and registers a metric.
 pub(crate) fn register<M: Metric + Clone + Default>(
     registry: &mut Registry,
     name: &str,
@@ -124,7 +124,7 @@ pub(crate) fn register<M: Metric + Clone + Default>(
     metric
 }
 
-/// Has the registry show this metric, whose name ends with the unit there.
+/// Registers a metric, with the unit appended to its name.
 pub(crate) fn register_with_unit<M: Metric + Clone>(
     registry: &mut Registry,
     name: &str,

@@ -1,4 +1,4 @@
-//! Shell. The RESP server: the data thread with its connections around the one executor.
+//! Shell. A shard's RESP server: the data thread, whose connections share one executor.
 
 mod connection;
 mod data_thread;
@@ -28,26 +28,25 @@ use connection::Connection;
 use data_thread::DataThread;
 use lone_writer::LoneWriter;
 
-/// What the data thread is made of.
+/// Everything that the data thread needs to run.
 pub(crate) struct DataServer {
-    /// Where clients connect.
     pub(crate) listener: Listening,
     pub(crate) executor: Executor,
-    /// What the control thread asks for. The data thread ends when all senders are gone.
+    /// Requests from the control thread. The data thread exits only after all senders are dropped.
     pub(crate) requests: mpsc::UnboundedReceiver<ControlRequest>,
     pub(crate) config: Config,
     pub(crate) metrics: Arc<Metrics>,
-    /// When connections are to end.
+    /// Signals that connections should drain.
     pub(crate) drain: DrainToken,
-    /// Called when they have.
+    /// Called once all connections have closed.
     pub(crate) on_drained: Box<dyn FnOnce() + Send>,
 }
 
-/// How a [`DataServer`] has ended; nothing where it panicked.
+/// Receives the result of a [`DataServer`]. Closes without a value if the server panicked.
 pub(crate) type DataEnd = oneshot::Receiver<io::Result<()>>;
 
 impl DataServer {
-    /// Serves on a thread of its own; see [`DataServer::serve`].
+    /// Runs the server on a dedicated thread; see [`DataServer::serve`].
     pub(crate) fn start(self) -> io::Result<DataEnd> {
         let (ended, end) = oneshot::channel();
         let run = move || drop(ended.send(self.run()));
@@ -55,7 +54,7 @@ impl DataServer {
         Ok(end)
     }
 
-    /// Serves on one of these threads.
+    /// Runs the server on a thread of the pool.
     pub(crate) fn start_on(self, threads: &LocalPoolHandle) -> DataEnd {
         let (ended, end) = oneshot::channel();
         threads.spawn_pinned(move || async move { drop(ended.send(self.serve().await)) });
@@ -64,19 +63,19 @@ impl DataServer {
 
     fn run(self) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        // As a task: what a `LocalSet` runs by itself is polled whenever any of its tasks is.
+        // Spawn a task, because a `LocalSet` polls its main future whenever it polls any task.
         let task =
             async { tokio::task::spawn_local(self.serve_with(Some(LoneWriter::default()))).await? };
         runtime.block_on(LocalSet::new().run_until(task))
     }
 
-    /// Serves until it is drained and nobody can send requests any more. Then every write is handed
-    /// to the store. Must be where local tasks can be spawned.
+    /// Serves until the connections are drained and all request senders are dropped, then seals the
+    /// remaining writes. Must run inside a `LocalSet`.
     pub(crate) async fn serve(self) -> io::Result<()> {
         self.serve_with(None).await
     }
 
-    /// Only a thread that serves nobody else may wait for the fsync of a lone writer.
+    /// Pass a `lone_writer` only on a dedicated thread, because it blocks the thread on fsync.
     async fn serve_with(self, lone_writer: Option<LoneWriter>) -> io::Result<()> {
         let Self { listener, executor, requests, config, metrics, drain, on_drained } = self;
         listener.set_nonblocking(true)?;
@@ -90,7 +89,7 @@ impl DataServer {
         on_drained();
         answering.await.map_err(io::Error::other)?;
         sealing.abort();
-        // It is gone then, and with it all that it had of the store.
+        // Wait for the aborted task, so that its references to the store are dropped.
         let _ = sealing.await;
         thread.executor.borrow_mut().seal(Patience::None);
         Ok(())
@@ -114,7 +113,7 @@ async fn answer_requests(
     }
 }
 
-/// Accepts until it is time to drain; returns when every connection has ended.
+/// Accepts connections until the drain starts, then waits for them to close.
 async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
     let mut clients = Clients::new(thread);
     let mut acceptor = Acceptor::new(listener);
@@ -129,7 +128,7 @@ async fn accept(thread: &Rc<DataThread>, listener: StreamListener) {
     clients.end().await;
 }
 
-/// The connections.
+/// The open client connections.
 struct Clients<'a> {
     thread: &'a Rc<DataThread>,
     connections: JoinSet<()>,
@@ -165,7 +164,7 @@ impl<'a> Clients<'a> {
             .is_err()
         {
             let connections = self.connections.len();
-            tracing::warn!(connections, "clients do not take their last replies");
+            tracing::warn!(connections, "drain timed out; closing the remaining connections");
             self.connections.shutdown().await;
         }
     }
@@ -190,10 +189,10 @@ async fn attend(thread: Rc<DataThread>, connection: Connection, client: SocketAd
     match connection.run().await {
         Ok(None) => {}
         Ok(Some(reason)) => {
-            tracing::warn!(%client, %reason, "a client is disconnected");
+            tracing::warn!(%client, %reason, "disconnecting a client");
             thread.metrics.disconnected.inc();
         }
-        Err(error) => tracing::debug!(%error, "a connection broke"),
+        Err(error) => tracing::debug!(%error, "client connection failed"),
     }
     thread.metrics.connections.dec();
 }

@@ -1,4 +1,4 @@
-//! Pure. BITFIELD: numbers of any width at any place of a string.
+//! Pure. BITFIELD: integers of arbitrary width at arbitrary bit offsets in a string.
 
 use resp::is_keyword;
 
@@ -8,16 +8,16 @@ use super::{Context, Failure, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, pars
 const BAD_TYPE: &str = "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not \
     supported but i64 is.";
 
-/// Where a number is, and how it is read.
+/// The position and encoding of an integer within a string.
 #[derive(Clone, Copy)]
 struct Field {
     is_signed: bool,
     n_bits: u32,
-    /// Of its first bit.
+    /// Offset in bits from the start of the string.
     offset: usize,
 }
 
-/// What becomes of a number that does not fit.
+/// How to handle a result that does not fit the field.
 #[derive(Clone, Copy)]
 enum Overflow {
     Wrap,
@@ -38,7 +38,7 @@ struct Operation {
 }
 
 impl Field {
-    /// `i16 8` or `u8 #3`.
+    /// Parses a type and an offset, such as `i16 8` or `u8 #3`.
     fn parse(kind: &[u8], offset: &[u8]) -> Result<Self, Failure> {
         let (is_signed, digits) = match kind {
             [b'i' | b'I', digits @ ..] => (true, digits),
@@ -60,7 +60,7 @@ impl Field {
         if self.is_signed { (-n_values / 2, n_values / 2 - 1) } else { (0, n_values - 1) }
     }
 
-    /// The lowest bits of a number, as one of this field.
+    /// Wraps `number` around into this field's range.
     fn wrap(self, number: i128) -> i128 {
         let (least, _) = self.range();
         (number - least).rem_euclid(1 << self.n_bits) + least
@@ -113,13 +113,13 @@ impl Operation {
         Ok(operations)
     }
 
-    /// The answer, and what is to be written.
+    /// Applies the operation to `bytes` and returns its reply.
     fn apply(&self, bytes: &mut [u8]) -> Reply {
         let field = self.field;
         let old = field.read(bytes);
         let wanted = match self.change {
             Change::None => return reply(old),
-            // A negative number is a very large one without a sign.
+            // In an unsigned field, a negative argument is reinterpreted as a `u64`.
             Change::Set(number) if !field.is_signed => i128::from(number.cast_unsigned()),
             Change::Set(number) => number.into(),
             Change::Add(amount) => old + i128::from(amount),
@@ -140,7 +140,7 @@ fn reply(number: i128) -> Reply {
     Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
 }
 
-/// BITFIELD, and BITFIELD_RO, which has only GET.
+/// Runs BITFIELD, or BITFIELD_RO, which accepts only GET.
 pub(super) fn bit_field(ctx: &mut Context<'_>, reads_only: bool) -> Outcome {
     let operations = Operation::parse_all(ctx)?;
     let writing = operations.iter().filter(|one| !matches!(one.change, Change::None));

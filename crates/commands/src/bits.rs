@@ -1,5 +1,5 @@
-//! Pure. Strings as rows of bits, the highest of each byte first: SETBIT, GETBIT, BITCOUNT, BITPOS,
-//! BITOP.
+//! Pure. SETBIT, GETBIT, BITCOUNT, BITPOS and BITOP. Bits are numbered from the most significant
+//! bit of the first byte.
 
 use std::ops::Range;
 
@@ -7,12 +7,12 @@ use resp::is_keyword;
 
 use super::{Context, Failure, Kind, Outcome, Reply, SYNTAX_ERROR, WRONG_TYPE, parse_integer};
 
-/// The most bytes that one BITOP goes over: some hundredths of a second.
+/// Limits the bytes that one BITOP processes, to keep it within tens of milliseconds.
 const MAX_OPERATION_BYTES: usize = 64 << 20;
 const MAX_BITS: usize = 1 << 32;
 const BAD_OFFSET: &str = "ERR bit offset is not an integer or out of range";
 
-/// A place among the bits of the longest string of Redis; with `unit` bits from number to number.
+/// Parses an offset in multiples of `unit` bits. It must lie within Redis' maximum string size.
 pub(super) fn read_offset(word: &[u8], unit: usize) -> Result<usize, Failure> {
     let number = parse_integer(word).and_then(|number| usize::try_from(number).ok());
     let offset = number.and_then(|number| number.checked_mul(unit));
@@ -23,7 +23,7 @@ pub(super) fn bit_at(bytes: &[u8], offset: usize) -> bool {
     bytes.get(offset / 8).is_some_and(|byte| byte & bit_in_byte(offset) != 0)
 }
 
-/// Sets or clears a bit of a string that is long enough.
+/// Sets or clears a bit. Does nothing if `offset` is out of bounds.
 pub(super) fn put_bit(bytes: &mut [u8], offset: usize, bit: bool) {
     let mask = bit_in_byte(offset);
     if let Some(byte) = bytes.get_mut(offset / 8) {
@@ -57,7 +57,7 @@ pub(super) fn get_bit(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::flag(bit_at(&ctx.get_or("")?.0, offset)))
 }
 
-/// The bits between two places among bytes or bits, which may count from the end.
+/// Converts inclusive byte or bit indexes to a bit range. Negative indexes count from the end.
 fn bits_between(n_bytes: usize, start: i64, end: i64, in_bits: bool) -> Range<usize> {
     let (n_units, width) = if in_bits { (n_bytes * 8, 1) } else { (n_bytes, 8) };
     let length = i64::try_from(n_units).unwrap_or(i64::MAX);
@@ -69,7 +69,7 @@ fn bits_between(n_bytes: usize, start: i64, end: i64, in_bits: bool) -> Range<us
     }
 }
 
-/// Whether the word says that places are of bits, and not of bytes.
+/// Parses the optional `BIT` or `BYTE` argument.
 fn is_in_bits(word: Option<&[u8]>) -> Result<bool, Failure> {
     match word {
         Some(word) if is_keyword(word, "BIT") => Ok(true),
@@ -127,7 +127,7 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> Outcome {
     let end = if words > 4 { ctx.integer(4)? } else { -1 };
     let bits = bits_between(value.len(), start, end, in_bits);
     let Range { start, end } = bits;
-    // Bytes without a bit of that kind are passed over as such.
+    // Skip whole bytes that cannot contain the requested bit.
     let barren = if wanted { 0 } else { u8::MAX };
     let mut place = start;
     while place < end {
@@ -139,7 +139,7 @@ pub(super) fn bit_pos(ctx: &mut Context<'_>) -> Outcome {
             place += 1;
         }
     }
-    // Behind a value whose end was not given there are zeros.
+    // Without an explicit end, the value is treated as padded with zeros.
     let has_zeros_behind = !wanted && words <= 4 && start < end;
     Ok(if has_zeros_behind { Reply::count(end) } else { Reply::Integer(-1) })
 }
@@ -164,7 +164,7 @@ pub(super) fn bit_op(ctx: &mut Context<'_>) -> Outcome {
         };
         n_seen += value.len().max(result.len());
         if n_seen > MAX_OPERATION_BYTES {
-            let text = format!("ERR BITOP over more than {MAX_OPERATION_BYTES} bytes; take fewer");
+            let text = format!("ERR BITOP input exceeds the limit of {MAX_OPERATION_BYTES} bytes");
             return Err(Failure::limit(text));
         }
         if number == 0 {

@@ -1,5 +1,5 @@
-//! Pure. What a node knows of a connection beside what every client says of itself: whether it is
-//! a router's, and which points are refused on it.
+//! Pure. A shard's per-connection state: the usual Redis session, whether the peer is a router, and
+//! which ranges are blocked for that router.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -9,26 +9,27 @@ use resp::redis::{Outcome, PasswordCheck, Session as ClientSession};
 use resp::{Command, Protocol};
 use ring::{RangeSet, RingRange};
 
-/// The longest list of refused ranges that a connection keeps; past it the whole ring is refused.
+/// Maximum number of blocked ranges per connection. Above it, the whole ring is blocked.
 const MAX_MARKS: usize = 64;
 
-/// One connection to this node.
+/// The state of one connection to this shard.
 #[derive(Clone, Debug)]
 pub struct Session {
-    /// The state that Redis keeps for a connection.
+    /// The standard Redis connection state.
     pub client: ClientSession,
-    /// The client is a router: what cannot run now is refused, not held.
+    /// Whether the peer is a router. Commands that cannot run yet are then rejected instead of
+    /// held.
     pub is_router: bool,
-    /// How replies are encoded if it is one.
+    /// The reply encoding, if the peer is a router.
     router_protocol: Protocol,
-    /// Points that this router's commands are refused on until it resumes them.
+    /// Ranges in which this router's commands are rejected until it resumes them.
     marks: RangeSet,
-    /// A time by which all commands read so far had arrived; noted only without a lease.
+    /// A time by which every command read so far had arrived. Set only while there is no lease.
     pub arrived: Cell<Option<Duration>>,
 }
 
 impl Session {
-    /// The session of a client that has not identified itself as a router.
+    /// Creates a session for a client that has not identified itself as a router.
     pub fn new(client: ClientSession) -> Self {
         Self {
             client,
@@ -39,19 +40,19 @@ impl Session {
         }
     }
 
-    /// How replies are encoded.
+    /// The protocol in which replies are encoded.
     #[inline]
     pub const fn protocol(&self) -> Protocol {
         if self.is_router { self.router_protocol } else { self.client.protocol() }
     }
 
-    /// Whether the client's password is still to come.
+    /// Whether the client still has to authenticate.
     #[inline]
     pub const fn is_locked(&self) -> bool {
         self.client.is_locked()
     }
 
-    /// The client has shown that it is a router of this cluster.
+    /// Marks the peer as an authenticated router of this cluster.
     pub fn greet_router(&mut self, reads_resp3: bool) {
         self.client.unlock();
         self.is_router = true;
@@ -59,7 +60,7 @@ impl Session {
             if reads_resp3 { Protocol::Resp3WithResp2Nulls } else { Protocol::Resp2WithMaps };
     }
 
-    /// Answers a command of kind `Connection`; passwords are checked by `check`.
+    /// Executes a command of kind `Connection`, using `check` to verify passwords.
     pub fn answer(
         &mut self,
         id: Id,
@@ -74,7 +75,7 @@ impl Session {
         self.client.answer(id, command, now_ms, check)
     }
 
-    /// The points on which this router's commands are rejected.
+    /// The ranges in which this router's commands are rejected.
     #[inline]
     pub const fn marks(&self) -> &RangeSet {
         &self.marks

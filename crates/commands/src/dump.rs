@@ -1,8 +1,8 @@
-//! Pure. DUMP and RESTORE: values in the form in which Redis moves them from server to server.
+//! Pure. DUMP and RESTORE, using Redis' serialization format.
 //!
-//! A value is its type (1 byte), its texts, the version of the form (2, little-endian) and a CRC-64
-//! of all before it (8, little-endian). Each text has its length before it, or is a number, or is
-//! compressed by LZF.
+//! A payload consists of a type byte, the value's strings, the format version (2 bytes,
+//! little-endian) and a CRC-64 of everything before it (8 bytes, little-endian). Each string is
+//! length-prefixed, integer-encoded or LZF-compressed.
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use crc::{CRC_64_REDIS, Crc};
@@ -13,7 +13,7 @@ use super::{
     parse_integer,
 };
 
-/// That of Redis 7.0. What it and its successors write of strings has not changed since the first.
+/// The RDB version of Redis 7.0. The string encoding is the same in earlier and later versions.
 const VERSION: u16 = 10;
 const STRING: u8 = 0;
 const HASH: u8 = 4;
@@ -22,15 +22,14 @@ const FOOTER_BYTES: usize = 10;
 pub(super) const CRC: Crc<u64> = Crc::<u64>::new(&CRC_64_REDIS);
 
 const BAD_CHECKSUM: &str = "ERR DUMP payload version or checksum are wrong";
-const BAD_DATA: &str = "ERR Bad data format, or too long a value; ringkv takes strings, and hashes \
-    of its own DUMP";
+const BAD_DATA: &str = "ERR Bad data format, or value too large; ringkv restores only strings \
+    and hashes that it dumped itself";
 
 pub(super) fn dump(ctx: &mut Context<'_>) -> Outcome {
     let Some(Entry { kind, value, .. }) = ctx.entry()? else { return Ok(Reply::Null) };
     Ok(Reply::Bulk(encode(&Value { kind, bytes: value })?))
 }
 
-/// The payload of a value.
 fn encode(value: &Value) -> Result<Bytes, &'static str> {
     let mut bytes = BytesMut::with_capacity(value.bytes.len() + FOOTER_BYTES + 10);
     match value.kind {
@@ -53,8 +52,8 @@ fn encode(value: &Value) -> Result<Bytes, &'static str> {
     Ok(bytes.freeze())
 }
 
-/// Any bytes behind which a right checksum stands: a value that is read is written so that it is
-/// read again.
+/// Fuzz target: appends a valid checksum to `content`, and panics if the payload decodes but does
+/// not survive a round trip.
 pub fn fuzz_payload(content: &[u8]) {
     let payload = [content, &CRC.checksum(content).to_le_bytes()].concat();
     let limit = 1 << 20;
@@ -70,8 +69,8 @@ fn put_text(bytes: &mut BytesMut, text: &[u8]) {
     bytes.put_slice(text);
 }
 
-/// In the shortest form, which keeps a payload within [`resp::MAX_PAYLOAD_OVERHEAD_BYTES`] of the
-/// stored value: only texts of 16 KiB or more take one byte more than they do in a stored hash.
+/// Uses the shortest encoding, which keeps a payload within [`resp::MAX_PAYLOAD_OVERHEAD_BYTES`] of
+/// the stored value: only strings of 16 KiB or more take one byte more than in a stored hash.
 fn put_length(bytes: &mut BytesMut, length: usize) {
     match (u8::try_from(length), u16::try_from(length)) {
         (Ok(length @ ..0x40), _) => bytes.put_u8(length),
@@ -92,7 +91,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
         } else if is_keyword(word, "ABSTTL") {
             is_at = true;
         } else if is_keyword(word, "IDLETIME") || is_keyword(word, "FREQ") {
-            // Nothing is evicted here, so nobody asks when a key was last used.
+            // ringkv never evicts, so access statistics are validated and ignored.
             let number = parse_integer(words.next().ok_or(SYNTAX_ERROR)?).ok_or(NOT_AN_INTEGER)?;
             if number < 0 {
                 return Err(format!("ERR Invalid {} value, must be >= 0", text_of(word)).into());
@@ -107,7 +106,7 @@ pub(super) fn restore(ctx: &mut Context<'_>) -> Outcome {
     let ttl = u64::try_from(ctx.integer(2)?);
     let ttl = ttl.map_err(|_| "ERR Invalid TTL value, must be >= 0")?;
     let payload = ctx.command.arg_bytes(3).unwrap_or_default();
-    // A payload with the right checksum is one that Redis would take.
+    // Redis would probably accept a payload with a valid checksum, so this counts as our limit.
     let value = decode(&payload, ctx.max_value_bytes)
         .map_err(|text| if text == BAD_DATA { Failure::limit(text) } else { text.into() })?;
     let from_ms = if is_at || ttl == 0 { 0 } else { ctx.space.life_from_ms() };
@@ -119,7 +118,7 @@ fn text_of(word: &[u8]) -> String {
     String::from_utf8_lossy(word).to_ascii_uppercase()
 }
 
-/// The value that a payload is; it has so many bytes at most.
+/// Decodes a payload into a value of at most `max_bytes`.
 pub(super) fn decode(payload: &Bytes, max_bytes: usize) -> Result<Value, &'static str> {
     let end = payload.len().checked_sub(8).ok_or(BAD_CHECKSUM)?;
     let (whole, mut checksum) = (payload.slice(..end), payload.slice(end..));
@@ -145,11 +144,11 @@ fn take_hash(content: &mut Bytes, mut left: usize) -> Option<Value> {
     (!fields.is_empty()).then(|| Value { kind: Kind::Hash, bytes: hash::encode(&fields) })
 }
 
-/// What stands before a text.
+/// The prefix of an encoded string.
 enum Length {
-    /// So many bytes follow.
+    /// The length of a raw string, in bytes.
     Of(usize),
-    /// The text is a number of so many bytes.
+    /// The width of an integer-encoded string, in bytes.
     Number(usize),
     Compressed,
 }
@@ -168,7 +167,7 @@ fn take_length(content: &mut Bytes) -> Option<Length> {
     })
 }
 
-/// A text, which takes its bytes from what is `left`.
+/// Reads a string and deducts its length from the remaining byte budget.
 fn take_text(content: &mut Bytes, left: &mut usize) -> Option<Bytes> {
     let text: Bytes = match take_length(content)? {
         Length::Of(length) => (length <= content.len()).then(|| content.split_to(length))?,
@@ -190,9 +189,9 @@ fn take_text(content: &mut Bytes, left: &mut usize) -> Option<Bytes> {
     Some(text)
 }
 
-/// A text that LZF has compressed: pieces as they are, and pieces that came before.
+/// Decompresses LZF data, which is a sequence of literal runs and back-references.
 fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
-    // No piece makes more than 264 bytes of three.
+    // A three-byte back-reference expands to at most 264 bytes.
     if length > packed.len().saturating_mul(264).min(max_bytes) {
         return None;
     }
@@ -211,7 +210,7 @@ fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
         }
         let back = (control & 0x1f) << 8 | usize::from(packed.try_get_u8().ok()?);
         let start = text.len().checked_sub(back + 1)?;
-        // It may repeat what it has itself begun.
+        // Copy byte by byte, because a back-reference may overlap its own output.
         for place in start..start + n_bytes + 2 {
             text.push(*text.get(place)?);
         }
@@ -226,9 +225,9 @@ fn unpack(mut packed: &[u8], length: usize, max_bytes: usize) -> Option<Bytes> {
 mod tests {
     use super::*;
 
-    /// What Redis 7.0 has dumped of strings: a short one, numbers, and one that it compresses.
+    /// Payloads produced by Redis 7.0: a short string, two integers and a compressed string.
     #[test]
-    fn dumps_of_redis_are_read() {
+    fn decodes_redis_payloads() {
         for (dump, text) in [
             (&b"\x00\x01v\n\x00"[..], "v".to_owned()),
             (b"\x00\xc0\x0c\n\x00", "12".to_owned()),

@@ -1,14 +1,14 @@
-//! Pure. Times to live: the EXPIRE and TTL families.
+//! Pure. Expiry: the EXPIRE and TTL command families.
 
 use resp::is_keyword;
 
 use super::{Context, Failure, Keyspace, NOT_AN_INTEGER, Outcome, Reply, parse_integer};
 
-/// What a number says of an expiry.
+/// The unit and origin of an expiry argument.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Form {
     unit_ms: u32,
-    /// Whether it counts from now on; else it does from the Unix epoch.
+    /// Whether the number is relative to the current time rather than to the Unix epoch.
     is_life: bool,
 }
 
@@ -18,14 +18,14 @@ pub(super) const AT_SECONDS: Form = Form { unit_ms: 1_000, is_life: false };
 pub(super) const AT_MILLISECONDS: Form = Form { unit_ms: 1, is_life: false };
 
 impl Form {
-    /// The expiry, in Unix milliseconds; `None` where there is no such time.
+    /// Converts `number` to Unix milliseconds. Returns `None` on overflow.
     fn expiry_ms(self, number: i64, space: &mut dyn Keyspace) -> Option<i64> {
         let from_ms = if self.is_life { i64::try_from(space.life_from_ms()).ok()? } else { 0 };
         number.checked_mul(self.unit_ms.into())?.checked_add(from_ms)
     }
 }
 
-/// The expiry that a word gives; its number has to be above zero.
+/// Parses an expiry argument, which must be positive, into Unix milliseconds.
 pub(super) fn read_expiry(
     ctx: &mut Context<'_>,
     word: &[u8],
@@ -58,7 +58,7 @@ pub(super) fn expire(ctx: &mut Context<'_>, form: Form) -> Outcome {
     Ok(Reply::flag(holds))
 }
 
-/// Which of the conditions of EXPIRE are given: NX, XX, GT, LT.
+/// Parses the flags of EXPIRE, returned in the order NX, XX, GT, LT.
 fn conditions(ctx: &Context<'_>) -> Result<[bool; 4], Failure> {
     let mut given = [false; 4];
     for word in ctx.command.args().skip(3) {

@@ -1,4 +1,4 @@
-//! Pure. Hashes: HSET, HGET and the like. A hash is small, and read and written whole.
+//! Pure. Hash commands. A hash is limited in size, and is read and written as a single value.
 
 use std::collections::HashMap;
 
@@ -8,16 +8,16 @@ use resp::is_keyword;
 use super::number::Decimal;
 use super::{Context, Failure, Glob, Kind, Outcome, Reply, SYNTAX_ERROR, Value, parse_integer};
 
-/// The longest hash, with all that it says of lengths.
+/// Maximum encoded size of a hash, including its length prefixes.
 pub(super) const MAX_BYTES: usize = 1 << 20;
-/// What a field takes beside its name and value.
+/// Size of a field's two length prefixes.
 pub(super) const FIELD_BYTES: usize = 8;
-/// From so many words on, a command looks fields up instead of looking for each.
+/// Commands with at least this many arguments use a hash map instead of a linear search.
 const MANY_WORDS: usize = 32;
 pub(super) const DAMAGED: &str = "ERR the hash is damaged";
 
-/// A stored hash, as [`encode`] gives it, and when it expires. Most commands need a few fields of
-/// it only, so it is not taken apart.
+/// A stored hash in the format of [`encode`], with its expiry. It stays encoded because most
+/// commands need only a few fields.
 #[derive(Default)]
 struct Hash {
     bytes: Bytes,
@@ -43,7 +43,7 @@ impl Hash {
         fields.check_end().map(|()| None)
     }
 
-    /// The hash after these changes, and how many of their fields it had.
+    /// Returns the encoded hash after `changes`, and how many of the changed fields existed before.
     fn with(&self, changes: &Changes) -> Result<(BytesMut, usize), Failure> {
         let mut bytes = BytesMut::with_capacity(self.bytes.len() + changes.n_bytes());
         let mut was_there = vec![false; changes.list.len()];
@@ -65,7 +65,8 @@ impl Hash {
         Ok((bytes, was_there.into_iter().filter(|was_there| *was_there).count()))
     }
 
-    /// Makes the changes; how many of their fields the hash had. One without fields is none.
+    /// Stores the changed hash, or deletes the key if no field is left. Returns how many of the
+    /// changed fields existed before.
     fn change(self, ctx: &mut Context<'_>, changes: &Changes) -> Result<usize, Failure> {
         let (bytes, n_there) = self.with(changes)?;
         let limit = MAX_BYTES.min(ctx.max_value_bytes);
@@ -75,8 +76,8 @@ impl Hash {
             ctx.space.remove(ctx.key);
         } else if bytes.len() > limit {
             let text = format!(
-                "ERR a hash takes {limit} bytes at most; spread its fields over several, or use \
-                 keys of their own"
+                "ERR hash is over the limit of {limit} bytes; split it into several hashes or \
+                 use separate keys"
             );
             return Err(Failure::limit(text));
         } else {
@@ -86,7 +87,7 @@ impl Hash {
     }
 }
 
-/// The names and values of an encoded hash that are still to come.
+/// An iterator over the remaining field names and values of an encoded hash.
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
@@ -97,7 +98,7 @@ impl<'a> Fields<'a> {
         Some(text)
     }
 
-    /// After the last one: fails where there is something that is no field.
+    /// Fails if undecodable bytes remain after iteration has finished.
     fn check_end(&self) -> Result<(), Failure> {
         if self.0.is_empty() { Ok(()) } else { Err(DAMAGED.into()) }
     }
@@ -114,15 +115,15 @@ impl<'a> Iterator for Fields<'a> {
     }
 }
 
-/// New values of fields, each of which is named once; `None` where it is to go.
+/// New field values, with at most one entry per field. `None` deletes the field.
 struct Changes {
     list: Vec<(Bytes, Option<Bytes>)>,
-    /// Where they are, for a command that names many.
+    /// Positions in `list` by field name. Built only for commands with many arguments.
     places: Option<HashMap<Bytes, usize>>,
 }
 
 impl Changes {
-    /// Of a command, in the order in which it names them.
+    /// Collects changes in argument order. If a field is repeated, its last value wins.
     fn new(
         ctx: &Context<'_>,
         all: impl IntoIterator<Item = Result<(Bytes, Option<Bytes>), Failure>>,
@@ -144,7 +145,7 @@ impl Changes {
         Ok(changes)
     }
 
-    /// Of the field that the command names first.
+    /// A change to the command's first field.
     fn one(ctx: &Context<'_>, value: Bytes) -> Result<Self, Failure> {
         Self::new(ctx, [Ok((ctx.value(2)?, Some(value)))])
     }
@@ -173,7 +174,7 @@ fn put_field(bytes: &mut BytesMut, name: &[u8], value: Option<&[u8]>) {
     }
 }
 
-/// Each field and its value, with their lengths before them (4 bytes, big-endian).
+/// Encodes a hash: every field name and value is prefixed with its length (4 bytes, big-endian).
 pub(super) fn encode(fields: &[(Bytes, Bytes)]) -> Bytes {
     let mut bytes = BytesMut::new();
     fields.iter().for_each(|(name, value)| put_field(&mut bytes, name, Some(value)));
@@ -187,7 +188,7 @@ pub(super) fn decode(bytes: &Bytes) -> Option<Vec<(Bytes, Bytes)>> {
     rest.0.is_empty().then_some(fields)
 }
 
-/// Answers how many fields are new.
+/// Runs HSET, which replies with the number of new fields.
 pub(super) fn set(ctx: &mut Context<'_>) -> Outcome {
     if ctx.command.len() % 2 == 1 {
         let name = String::from_utf8_lossy(ctx.command.name()).to_ascii_lowercase();
@@ -298,7 +299,7 @@ pub(super) fn incr_by_float(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::text(sum))
 }
 
-/// A hash is small: all of it comes at once.
+/// Runs HSCAN. Hashes are small, so a single call returns all matching fields.
 pub(super) fn scan(ctx: &mut Context<'_>) -> Outcome {
     resp::redis::parse_cursor(ctx.arg(2)).ok_or("ERR invalid cursor")?;
     let mut pattern = None;

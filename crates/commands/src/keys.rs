@@ -1,4 +1,4 @@
-//! Pure. Commands that do not look into values: DEL, EXISTS, TYPE, RENAME, COPY, MOVE.
+//! Pure. Commands that work on keys of any type: DEL, EXISTS, TYPE, RENAME, COPY, MOVE.
 
 use resp::commands::Id;
 use resp::redis::parse_database;
@@ -9,7 +9,7 @@ use super::{Context, Entry, Failure, Outcome, Reply, SYNTAX_ERROR, Value};
 const SAME_KEY: &str = "ERR source and destination objects are the same";
 
 pub(super) fn delete(ctx: &mut Context<'_>) -> Outcome {
-    // All reads come first, so that one that fails leaves every key in place.
+    // Read all keys first, so that a failed read deletes nothing.
     let mut found = Vec::new();
     for key in ctx.keys {
         found.extend(ctx.space.get(key)?.map(|_| key));
@@ -32,7 +32,6 @@ pub(super) fn type_of(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::Simple(ctx.entry()?.map_or("none", |entry| entry.kind.name())))
 }
 
-/// The options of COPY.
 struct CopyOptions {
     replaces: bool,
     database: Option<u8>,
@@ -55,8 +54,8 @@ impl CopyOptions {
     }
 }
 
-/// The place and the database of the key to which COPY or MOVE bring another, if it is one of them
-/// and says so.
+/// Returns the argument index and database of the destination key of a MOVE, or of a COPY with the
+/// DB option. Returns `None` for other commands, and fails on invalid options.
 #[inline]
 pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure> {
     Ok(match id {
@@ -66,7 +65,7 @@ pub fn target(id: Id, command: &Command) -> Result<Option<(usize, u8)>, Failure>
     })
 }
 
-/// What is at the first key goes to the second one, unless something is there that has to stay.
+/// Copies or moves the record at the first key to the second key.
 fn bring(ctx: &mut Context<'_>, replaces: bool, keeps: bool) -> Result<Brought, Failure> {
     let Some(Entry { kind, value: bytes, expiry_ms, .. }) = ctx.entry()? else {
         return Ok(Brought::NothingThere);

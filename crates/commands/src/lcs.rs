@@ -7,7 +7,7 @@ use resp::is_keyword;
 
 use super::{Context, Failure, Kind, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR, parse_integer};
 
-/// The most pairs of bytes that are compared: some hundredths of a second, and 64 MiB.
+/// Limits the product of the string lengths, to keep LCS within tens of milliseconds and 64 MiB.
 const MAX_PAIRS: usize = 16 << 20;
 
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Options {
     }
 }
 
-/// Bytes that follow each other in both strings, and end there.
+/// A contiguous run of bytes common to both strings, with its exclusive end offset in each.
 struct Match {
     ends: (usize, usize),
     length: usize,
@@ -62,10 +62,10 @@ impl Match {
     }
 }
 
-/// The matches that make the subsequence, the last one first.
+/// Returns the runs that make up the subsequence, last run first.
 fn matches(one: &[u8], other: &[u8]) -> Vec<Match> {
     let width = other.len() + 1;
-    // By the lengths of two beginnings: how long their subsequence is.
+    // Each cell holds the LCS length of one pair of prefixes.
     let mut table = vec![0_u32; (one.len() + 1) * width];
     let at = |table: &[u32], row: usize, column: usize| {
         table.get(row * width + column).copied().unwrap_or(0)
@@ -116,7 +116,7 @@ pub(super) fn lcs(ctx: &mut Context<'_>) -> Outcome {
     let options = Options::parse(ctx)?;
     let [one, other] = <[Bytes; 2]>::try_from(strings).map_err(|_| SYNTAX_ERROR)?;
     if one.len().saturating_mul(other.len()) > MAX_PAIRS {
-        let text = format!("ERR the strings are too long: {MAX_PAIRS} pairs of bytes at most");
+        let text = format!("ERR the strings are too long: product of lengths exceeds {MAX_PAIRS}");
         return Err(Failure::limit(text));
     }
     let matches = matches(&one, &other);

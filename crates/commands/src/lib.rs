@@ -1,5 +1,6 @@
-//! Pure. The commands on keys: a command and a keyspace in, a reply out. Who may run one, and when
-//! its reply may go out, is the executor's business.
+//! Pure. The Redis commands that operate on keys. [`run`] executes a command against a [`Keyspace`]
+//! and returns its reply. The executor decides whether a command may run and when its reply may be
+//! sent.
 
 mod bit_field;
 mod bits;
@@ -36,31 +37,31 @@ pub use piece::{Piece, PieceKind};
 
 const WRONG_TYPE: &str = "WRONGTYPE Operation against a key holding the wrong kind of value";
 
-/// The records that a command works on. Expired records and tombstones are absent in it.
+/// The records that a command operates on. Expired records and tombstones appear as missing.
 pub trait Keyspace {
-    /// The live record of a key.
+    /// Returns the live record of a key.
     fn get(&mut self, key: &RecordKey) -> Result<Option<Entry>, Failure>;
-    /// A number that is different once the key has changed: its version, or a token while it is
+    /// Returns a number that changes whenever the key does: its version, or a token if the key is
     /// missing.
     fn watch(&mut self, key: &RecordKey) -> Result<i64, Failure>;
     /// Writes a record under a new version, which it returns.
     fn put(&mut self, key: &RecordKey, value: Value, expiry_ms: Option<u64>) -> Version;
-    /// Gives the live record of a key another expiry, and a new version.
+    /// Changes the expiry of a live record, which also gives it a new version.
     fn set_expiry(&mut self, key: &RecordKey, entry: &Entry, expiry_ms: Option<u64>);
     /// Removes the record of a key. This counts as a change even if there is none.
     fn remove(&mut self, key: &RecordKey);
-    /// The time by which records expire, in Unix milliseconds; the same all through a command.
+    /// The current time for expiry, in Unix milliseconds. Constant during a command.
     fn now_ms(&self) -> u64;
-    /// The same, for a time to live that is given and counts from here.
+    /// Like [`Self::now_ms`], but also records that the command sets a TTL relative to this time.
     fn life_from_ms(&mut self) -> u64;
 }
 
-/// A value, and what it is.
+/// A typed value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Value {
-    /// Its type.
+    /// The Redis data type.
     pub kind: Kind,
-    /// Its encoded content.
+    /// The encoded content.
     pub bytes: Bytes,
 }
 
@@ -73,24 +74,24 @@ impl<T: Into<Bytes>> From<T> for Value {
 /// A live record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The type of its value.
+    /// The Redis data type.
     pub kind: Kind,
-    /// Its encoded value.
+    /// The encoded value.
     pub value: Bytes,
-    /// When it expires, in Unix milliseconds.
+    /// The expiry time, in Unix milliseconds.
     pub expiry_ms: Option<u64>,
-    /// Its version.
+    /// The version of the last write.
     pub version: Version,
 }
 
-/// Why a command gave no reply of its own. Nothing of it was applied.
+/// Why a command failed. A failed command has applied nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
-    /// An error that Redis gives too: the text of the reply, its code first. A script or a
-    /// transaction goes on after it, and is aborted by every other failure.
+    /// An error that Redis would also return, as reply text starting with the error code. A script
+    /// or transaction continues after it; every other variant aborts them.
     #[error("{0}")]
     Refused(Cow<'static, str>),
-    /// The same where Redis would have succeeded: a limit of ours, or a feature that we lack.
+    /// An error where Redis would have succeeded: a ringkv limit or an unsupported feature.
     #[error("{0}")]
     Limit(Cow<'static, str>),
     /// The store failed.
@@ -99,19 +100,19 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// See [`Self::Limit`].
+    /// Creates a [`Self::Limit`] error.
     pub fn limit(text: impl Into<Cow<'static, str>>) -> Self {
         Self::Limit(text.into())
     }
 
-    /// The text of the error reply.
+    /// Converts the error into the text of an error reply.
     pub fn into_text(self) -> Cow<'static, str> {
         match self {
             Self::Refused(text) | Self::Limit(text) => text,
             Self::Store(error) => {
                 let error = error.or_fatal();
-                tracing::debug!(%error, "a command met damaged data");
-                format!("ERR {error}; see the server's log").into()
+                tracing::debug!(%error, "a command read damaged data");
+                format!("ERR {error}; see the server log").into()
             }
         }
     }
@@ -137,19 +138,19 @@ impl From<Cow<'static, str>> for Failure {
 
 type Outcome = Result<Reply, Failure>;
 
-/// One keyed command on its way through its function.
+/// The inputs of one key command.
 pub struct Context<'a> {
     /// The command as sent.
     pub command: &'a Command,
-    /// Its first key.
+    /// The command's first key.
     pub key: &'a RecordKey,
-    /// All its keys, the first included.
+    /// All of the command's keys, including the first.
     pub keys: &'a [RecordKey],
-    /// What it works on.
+    /// The records to operate on.
     pub space: &'a mut dyn Keyspace,
-    /// The longest value that may be written.
+    /// Maximum size of a written value, in bytes.
     pub max_value_bytes: usize,
-    /// The most bytes that one reply may take.
+    /// Maximum size of the reply, in bytes.
     pub max_reply_bytes: usize,
 }
 
@@ -162,7 +163,7 @@ impl<'a> Context<'a> {
         Ok(parse_integer(self.arg(index)).ok_or(NOT_AN_INTEGER)?)
     }
 
-    /// A word as a slice of the frame, not copied, which is to become a value.
+    /// Returns an argument as a zero-copy slice of the frame. Fails if it is too large for a value.
     fn value(&self, index: usize) -> Result<Bytes, Failure> {
         let value = self.command.arg_bytes(index).unwrap_or_default();
         if value.len() <= self.max_value_bytes {
@@ -172,7 +173,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Refuses a string that would come to have so many bytes, if that is too long.
+    /// Fails if a string of `n_bytes` would exceed the value size limit.
     fn check_length(&self, n_bytes: usize) -> Result<(), Failure> {
         let limit = self.max_value_bytes;
         if n_bytes <= limit {
@@ -180,7 +181,7 @@ impl<'a> Context<'a> {
         }
         let text =
             format!("ERR string exceeds maximum allowed size (proto-max-bulk-len): {limit} bytes");
-        // Redis refuses such a string too if it is above its own limit.
+        // Above its own limit, Redis rejects the string too.
         Err(if n_bytes > resp::MAX_BULK_BYTES { text.into() } else { Failure::limit(text) })
     }
 
@@ -188,28 +189,28 @@ impl<'a> Context<'a> {
         let limit = self.max_value_bytes;
         let text = format!(
             "ERR value of {n_bytes} bytes is over the limit of {limit} bytes (max value size); \
-             store it in pieces or raise the limit"
+             split it or raise the limit"
         );
         Failure::limit(text)
     }
 
-    /// Refuses a reply with so many bytes of values if that is too long.
+    /// Fails if `n_bytes` of values would exceed the reply size limit.
     fn check_reply(&self, n_bytes: usize, of: &str) -> Result<(), Failure> {
         let limit = self.max_reply_bytes;
         if n_bytes <= limit {
             return Ok(());
         }
         Err(Failure::limit(format!(
-            "ERR reply is over the limit of {limit} bytes; ask for fewer {of}"
+            "ERR reply is over the limit of {limit} bytes; request fewer {of}"
         )))
     }
 
-    /// What is there, whatever it is.
+    /// Reads the first key, regardless of its type.
     fn entry(&mut self) -> Result<Option<Entry>, Failure> {
         self.space.get(self.key)
     }
 
-    /// What is there, which has to be a string.
+    /// Reads the first key, which must hold a string.
     fn get(&mut self) -> Result<Option<Entry>, Failure> {
         self.entry_of(Kind::String)
     }
@@ -221,7 +222,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// The value that is there, or else this one, and its expiry.
+    /// Reads the first key's string value and expiry, with a default value if the key is missing.
     fn get_or(&mut self, absent: &'static str) -> Result<(Bytes, Option<u64>), Failure> {
         let entry = self.get()?.map(|entry| (entry.value, entry.expiry_ms));
         Ok(entry.unwrap_or((absent.into(), None)))
@@ -231,7 +232,7 @@ impl<'a> Context<'a> {
         self.space.put(self.key, value.into(), expiry_ms)
     }
 
-    /// Writes a value, or removes the key where it would be expired at once.
+    /// Writes a value, or removes the key if the expiry is in the past.
     fn put_unless_past(&mut self, value: impl Into<Value>, expiry_ms: Option<u64>) {
         if self.is_past(expiry_ms) {
             self.space.remove(self.key);
@@ -240,7 +241,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Gives what is there another expiry, or removes it where that is past.
+    /// Changes the expiry, or removes the key if the new expiry is in the past.
     fn set_expiry(&mut self, entry: &Entry, expiry_ms: Option<u64>) {
         if self.is_past(expiry_ms) {
             self.space.remove(self.key);
@@ -254,7 +255,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// Runs a command that has keys, as many as its spec says.
+/// Runs a key command. The caller must have checked its arity and collected its keys.
 pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, Failure> {
     match id {
         Id::Get => string::get(ctx),
@@ -326,7 +327,7 @@ pub fn run(id: Id, ctx: &mut Context<'_>) -> Result<Reply, Failure> {
     }
 }
 
-/// Whether a command may leave more bytes than it found, so that a full disk refuses it.
+/// Whether a command can increase the stored data, and must be rejected when the disk is full.
 #[inline]
 pub fn grows(id: Id) -> bool {
     !matches!(
@@ -342,7 +343,7 @@ pub fn grows(id: Id) -> bool {
             | Id::ExpireAt
             | Id::PExpireAt
             | Id::RingkvRemove
-            // What it calls may.
+            // The commands that a script calls are checked individually.
             | Id::Eval
             | Id::EvalSha
     )

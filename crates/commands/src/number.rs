@@ -1,14 +1,14 @@
-//! Pure. Numbers as Redis reads and writes them.
+//! Pure. Decimal parsing, addition and formatting for INCRBYFLOAT and HINCRBYFLOAT.
 
-/// Digits after the decimal point that a result of INCRBYFLOAT has at most.
+/// Maximum number of fractional digits in a result.
 const FRACTION_DIGITS: usize = 17;
-/// A number with more digits than this is taken as the nearest double.
+/// Numbers with more digits are rounded to the nearest double.
 const MAX_EXACT_DIGITS: usize = 60;
-/// One in the fixed-point form.
+/// The value 1 in fixed-point representation.
 const ONE: i128 = 100_000_000_000_000_000;
 
-/// A decimal number. It is exact where it has at most 17 digits after the point and some 20 before
-/// it, so that 3 and 1.1 make 4.1; else it is the nearest double.
+/// A decimal number. It is exact up to 17 fractional and about 20 integer digits, so that 3 + 1.1
+/// is 4.1. Other numbers are rounded to the nearest double.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Decimal {
     Exact(i128),
@@ -18,7 +18,7 @@ pub(super) enum Decimal {
 impl Decimal {
     pub(super) const ZERO: Self = Self::Exact(0);
 
-    /// What `strtold` takes as a whole, without NaN and without what is too large for a double.
+    /// Parses the whole text as a float. Rejects NaN and finite numbers that overflow a double.
     pub(super) fn parse(text: &[u8]) -> Option<Self> {
         let text = std::str::from_utf8(text).ok()?;
         let value: f64 = text.parse().ok()?;
@@ -33,7 +33,7 @@ impl Decimal {
         self.as_double().is_finite()
     }
 
-    /// The sum, or `None` where it is no finite number.
+    /// Returns the sum, or `None` if it is not finite.
     pub(super) fn add(self, other: Self) -> Option<Self> {
         if let (Self::Exact(a), Self::Exact(b)) = (self, other)
             && let Some(sum) = a.checked_add(b)
@@ -53,7 +53,7 @@ impl Decimal {
     }
 }
 
-/// Without an exponent, without zeros at the end of the fraction.
+/// Formats without an exponent or trailing fractional zeros.
 impl std::fmt::Display for Decimal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match *self {
@@ -76,7 +76,7 @@ impl std::fmt::Display for Decimal {
     }
 }
 
-/// The number times 10^17, where that is a whole number that fits. It is known to be a number.
+/// Returns the number times 10^17, if that is an integer and fits. `text` must be a valid float.
 fn parse_exact(text: &str) -> Option<i128> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));

@@ -1,4 +1,4 @@
-//! Pure. What tools ask about single keys: OBJECT, MEMORY USAGE.
+//! Pure. Key introspection: OBJECT and MEMORY USAGE.
 
 use resp::commands::unknown_subcommand_error;
 use store::unix_ms_of;
@@ -7,9 +7,9 @@ use super::{Context, Entry, Kind, Outcome, Reply, SYNTAX_ERROR, hash, parse_inte
 
 /// Strings up to this length are `embstr` in Redis.
 const MAX_EMBEDDED_BYTES: usize = 44;
-/// Hashes with at most so many fields, none of them longer than this, are a `listpack` in Redis.
+/// Maximum field count and field size of a hash that Redis encodes as a `listpack`.
 const MAX_PACKED: (usize, usize) = (128, 64);
-/// What is stored of a record beside its key and value, about.
+/// Approximate storage overhead of a record, in addition to its key and value.
 const RECORD_OVERHEAD_BYTES: usize = 48;
 
 pub(super) fn object(ctx: &mut Context<'_>) -> Outcome {
@@ -27,11 +27,11 @@ pub(super) fn object(ctx: &mut Context<'_>) -> Outcome {
             let idle_ms = ctx.space.now_ms().saturating_sub(unix_ms_of(entry.version));
             Ok(Reply::Integer(i64::try_from(idle_ms / 1_000).unwrap_or(i64::MAX)))
         }
-        _ => Err("ERR ringkv evicts nothing, so it does not count how often keys are used".into()),
+        _ => Err("ERR ringkv does not evict keys, so access frequency is not tracked".into()),
     }
 }
 
-/// What Redis would say.
+/// The encoding that Redis would report for this value.
 fn encoding(entry: &Entry) -> &'static str {
     match entry.kind {
         Kind::String if parse_integer(&entry.value).is_some() => "int",

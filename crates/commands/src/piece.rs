@@ -1,4 +1,4 @@
-//! Pure. Pieces of cluster-wide commands, each inside one owned range.
+//! Pure. Chunks of cluster-wide commands such as SCAN, each limited to one owned range.
 
 use resp::Command;
 use resp::commands::Id;
@@ -8,18 +8,19 @@ use shard_api::router_protocol::{ALL_DATABASES, PIECE_OPTIONS, parse_piece};
 
 use super::{Failure, SYNTAX_ERROR};
 
-/// Work on the records of a range, as far as it comes within its limit.
+/// A bounded unit of work on the records of a range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
     /// The range to work on.
     pub range: RingRange,
-    /// How many records to look at. More are looked at where they share a point's upper half.
+    /// How many records to examine. It is exceeded to keep together records whose points share
+    /// their upper 64 bits.
     pub limit: usize,
-    /// What to do with its records.
+    /// The operation to perform.
     pub kind: PieceKind,
 }
 
-/// What to do with the records.
+/// The operation that a chunk performs on its records.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PieceKind {
     /// Count them.
@@ -28,13 +29,13 @@ pub enum PieceKind {
     Keys(ScanOptions),
     /// Delete them.
     Flush {
-        /// In every database, not only the selected one.
+        /// Whether to flush every database instead of only the selected one.
         all_databases: bool,
     },
 }
 
 impl Piece {
-    /// Reads one of a router's three commands for a piece.
+    /// Parses RINGKV.COUNT, RINGKV.FLUSH or RINGKV.SCAN. Fails on invalid arguments.
     pub fn parse(id: Id, command: &Command) -> Result<Self, Failure> {
         let (range, limit) = parse_piece(command)?;
         let kind = match id {

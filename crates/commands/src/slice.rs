@@ -1,4 +1,4 @@
-//! Pure. Parts of strings: APPEND, GETRANGE, SETRANGE, STRLEN.
+//! Pure. Substring commands: APPEND, GETRANGE, SETRANGE, STRLEN.
 
 use bytes::Bytes;
 

@@ -18,7 +18,7 @@ struct Options {
     get: bool,
     keep_ttl: bool,
     persist: bool,
-    /// What the number of the expiry says, and its place among the words.
+    /// The unit of the expiry and the index of its argument.
     expiry: Option<(Form, usize)>,
 }
 
@@ -157,7 +157,7 @@ pub(super) fn mset_nx(ctx: &mut Context<'_>) -> Outcome {
     Ok(Reply::flag(is_absent))
 }
 
-/// The words behind the keys.
+/// Returns the value of each key-value pair.
 fn values(ctx: &Context<'_>) -> Result<Vec<Bytes>, Failure> {
     (0..ctx.keys.len()).map(|pair| ctx.value(2 + 2 * pair)).collect()
 }

@@ -6,7 +6,7 @@ use resp::is_keyword;
 use super::expiry::{MILLISECONDS, read_expiry};
 use super::{Context, Entry, NOT_AN_INTEGER, Outcome, Reply, SYNTAX_ERROR};
 
-/// What has to be there for a change to be made.
+/// The precondition of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Condition {
     Any,
@@ -15,7 +15,7 @@ enum Condition {
 }
 
 impl Condition {
-    /// That of IFMATCH.
+    /// Parses the argument of IFMATCH.
     fn parse(word: Option<&[u8]>) -> Result<Self, &'static str> {
         let text = std::str::from_utf8(word.ok_or(SYNTAX_ERROR)?).unwrap_or_default();
         text.parse().map(Self::Version).map_err(|_| NOT_AN_INTEGER)
@@ -34,7 +34,7 @@ fn version_reply(version: Version) -> Reply {
     Reply::Integer(i64::try_from(version).unwrap_or(i64::MAX))
 }
 
-/// That of what is there.
+/// The entry's version, or null if the key is missing.
 fn found_reply(entry: Option<&Entry>) -> Reply {
     entry.map_or(Reply::Null, |entry| version_reply(entry.version))
 }
@@ -43,7 +43,7 @@ fn conflict(entry: Option<&Entry>) -> Outcome {
     Ok(Reply::Array(vec![Reply::Integer(0), found_reply(entry)]))
 }
 
-/// What EXEC compares for each watched key.
+/// Runs WATCH: replies with the number that EXEC later compares for each key.
 pub(super) fn versions(ctx: &mut Context<'_>) -> Outcome {
     let versions = ctx.keys.iter().map(|key| ctx.space.watch(key).map(Reply::Integer));
     Ok(Reply::Array(versions.collect::<Result<_, _>>()?))

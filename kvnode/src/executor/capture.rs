@@ -1,4 +1,4 @@
-//! Shell. Writes on their way from the data thread to the source driver of a handoff.
+//! Shell. The queue that carries writes from the data thread to a handoff's source driver.
 
 use std::collections::VecDeque;
 
@@ -8,27 +8,25 @@ use parking_lot::Mutex;
 use store::{BatchNo, RecordKey};
 use tokio::sync::Notify;
 
-/// What an entry costs beside its bytes.
+/// Memory charged per entry, in addition to its key and record.
 const ENTRY_OVERHEAD_BYTES: usize = 64;
 
-/// One write: the whole new record, tombstones included.
+/// A captured write: the complete new record, which may be a tombstone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Captured {
-    /// The batch that holds it; it may be streamed when that batch is durable.
+    /// The batch that contains the write. The write may be streamed once this batch is durable.
     pub(crate) batch: BatchNo,
-    /// Its version.
     pub(crate) version: Version,
-    /// Its key.
     pub(crate) key: RecordKey,
     /// The encoded record.
     pub(crate) record: Bytes,
 }
 
-/// The writes of one capture in the order in which they were made.
+/// The writes of one capture, in execution order.
 ///
-/// It is soft-bounded: past `limit_bytes` the data thread holds further writes on its ranges, so it
-/// grows past the limit by one command at most, and by the tombstones of records that reads find
-/// expired.
+/// `limit_bytes` is a soft limit. Above it, the data thread holds further writes to the captured
+/// ranges, so the queue exceeds the limit only by one command, plus the tombstones of records that
+/// reads find expired.
 #[derive(Debug)]
 pub(crate) struct CaptureQueue {
     limit_bytes: usize,
@@ -44,13 +42,12 @@ struct Inner {
 }
 
 impl CaptureQueue {
-    /// An empty queue.
     pub(crate) fn new(limit_bytes: usize) -> Self {
         Self { limit_bytes, inner: Mutex::default(), pushed: Notify::new(), drained: Notify::new() }
     }
 
-    /// Appends a write. Batches come in rising order. One command may write a key often; only what
-    /// it leaves counts.
+    /// Appends a write. Batch numbers must not decrease. Consecutive writes to one key in one batch
+    /// are collapsed into the last.
     pub(crate) fn push(&self, entry: Captured) {
         let mut inner = self.inner.lock();
         let is_same = |last: &Captured| last.batch == entry.batch && last.key == entry.key;
@@ -65,7 +62,8 @@ impl CaptureQueue {
         self.pushed.notify_one();
     }
 
-    /// Takes writes of batches up to `durable`, in order, about `max_bytes` of them (one at least).
+    /// Removes writes of batches up to `durable`, in order, until about `max_bytes` are reached.
+    /// Returns at least one write if any is durable.
     pub(crate) fn drain_durable(&self, durable: BatchNo, max_bytes: usize) -> Vec<Captured> {
         let mut inner = self.inner.lock();
         let was_over = inner.bytes >= self.limit_bytes;
@@ -87,23 +85,22 @@ impl CaptureQueue {
         taken
     }
 
-    /// Whether writers have to wait.
+    /// Whether the queue is full, so that writers must wait.
     pub(crate) fn over_limit(&self) -> bool {
         self.inner.lock().bytes >= self.limit_bytes
     }
 
-    /// What waits in it.
     pub(crate) fn len_bytes(&self) -> usize {
         self.inner.lock().bytes
     }
 
-    /// Ends when something was pushed since the last call. For one waiter.
+    /// Completes once a write has been pushed since the last call. Supports a single waiter.
     pub(crate) async fn pushed(&self) {
         self.pushed.notified().await;
     }
 
-    /// Ends at the next fall below the limit. To miss none: create it, then ask `over_limit`, then
-    /// await it.
+    /// Completes the next time the queue drops below its limit. To avoid a lost wakeup, create the
+    /// future, then check `over_limit`, then await it.
     pub(crate) fn drained(&self) -> tokio::sync::futures::Notified<'_> {
         self.drained.notified()
     }

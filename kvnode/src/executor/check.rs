@@ -1,11 +1,11 @@
-//! Pure. The one place that says whether a command on a point may run here.
+//! Pure. Decides whether this shard may serve a command on a given point.
 
 use ring::{Point, RangeSet, RingRange};
 use shard_api::router_protocol::Refusal;
 
 use super::segments::{Admission, Segments};
 
-/// The segment around a point whose commands may run.
+/// Returns the served range that contains `point`, or the reason why the point is not served.
 pub(super) fn check_point(segments: &Segments, point: Point) -> Result<RingRange, Refusal> {
     if let Admission::Waiting(why) = &segments.admission {
         return Err(Refusal::Loading(why.clone()));
@@ -24,8 +24,9 @@ pub(super) fn check_point(segments: &Segments, point: Point) -> Result<RingRange
     }
 }
 
-/// As [`check_point`], for a connection with refused ranges: a command on one of them is refused
-/// until the router resumes it, even where it could run by now, so that none overtakes another.
+/// Like [`check_point`], but also rejects ranges that are blocked on the connection. They stay
+/// blocked until the router resumes them, even if they are served again, so that no command
+/// overtakes an earlier, rejected one.
 pub(super) fn check_marked(
     segments: &Segments,
     marks: &RangeSet,

@@ -1,4 +1,4 @@
-//! Shell. Does on the data thread what the control thread asks for.
+//! Shell. Handles the control thread's requests on the data thread.
 
 use shard_api::NodeView;
 use shell::clock::since_boot;
@@ -11,7 +11,7 @@ use super::transaction::Capture;
 use super::{ControlRequest, Executor, OpenedCapture, PublishedView, Segments};
 
 impl Executor {
-    /// Does what the control thread asks for; whether held commands are to be tried again.
+    /// Handles a request from the control thread. Returns whether held commands should be retried.
     pub(crate) fn control(&mut self, request: ControlRequest) -> bool {
         match request {
             ControlRequest::Publish { segments, applied } => {
@@ -66,7 +66,7 @@ impl Executor {
         self.tell_view();
     }
 
-    /// Tells routers what is another than they know.
+    /// Publishes a new view to routers if its content has changed.
     pub(super) fn tell_view(&mut self) {
         let server = &self.identity.server;
         self.view.send_if_modified(|known| {
@@ -79,17 +79,17 @@ impl Executor {
         });
     }
 
-    /// Removes a record that is expired and served here.
+    /// Removes a record if it has expired and this shard serves it.
     fn expire(&mut self, key: &RecordKey, now_ms: u64) {
         let point = key.point();
         let is_held = check_captures(&self.captures, |ranges| ranges.range_of(point)).is_err();
         if is_held || check_point(&self.segments, point).is_err() {
             return;
         }
-        // Who looks at what has expired removes it.
+        // Loading an expired record removes it.
         if let Err(error) = self.transaction(now_ms).load(key) {
             let error = error.or_fatal();
-            tracing::debug!(%error, "a record that may be expired cannot be read");
+            tracing::debug!(%error, "cannot read a record to check its expiry");
         }
     }
 }

@@ -1,6 +1,6 @@
-//! Shell. Times to live that were given while the wall clock showed a step that did not count yet.
-//! They were counted from the time before the step; if it comes to count, they are set right before
-//! anything is judged by the new time.
+//! Shell. Corrects TTLs that were set during an unconfirmed step of the wall clock. They are
+//! computed from the time before the step. If the step is confirmed, they are shifted by it before
+//! any expiry is checked against the new time.
 
 use commands::Keyspace as _;
 use store::{HybridClock, RecordKey};
@@ -8,20 +8,20 @@ use store::{HybridClock, RecordKey};
 use super::Executor;
 use super::check::check_point;
 
-/// So many are remembered. What goes beyond expires off by the step.
+/// Maximum number of tracked TTLs. Keys beyond it expire early or late by the size of the step.
 const MAX_LIVES: usize = 16_384;
 
-/// See the module.
+/// The TTLs that were set during an unconfirmed clock step.
 #[derive(Debug, Default)]
 pub(super) struct InDoubt {
-    /// The steps that counted when the first of them was given; see `HybridClock::stepped_ms`.
+    /// The sum of confirmed steps when the first TTL was recorded; see `HybridClock::stepped_ms`.
     stepped_ms: u64,
-    /// Keys, and when they expire.
+    /// Keys with their expiry times, in Unix milliseconds.
     lives: Vec<(RecordKey, u64)>,
 }
 
 impl InDoubt {
-    /// The record has got this time to live.
+    /// Records a new TTL if a clock step is currently unconfirmed.
     pub(super) fn note(&mut self, key: &RecordKey, expiry_ms: u64, clock: &HybridClock) {
         if !clock.is_in_doubt() || self.lives.len() >= MAX_LIVES {
             return;
@@ -34,7 +34,7 @@ impl InDoubt {
 }
 
 impl Executor {
-    /// The time by which records expire.
+    /// Returns the current time for expiry, after correcting TTLs for a confirmed clock step.
     pub(super) fn now_ms(&mut self) -> u64 {
         let now_ms = self.data.clock.expiry_now();
         if !self.data.in_doubt.lives.is_empty() {
@@ -49,10 +49,10 @@ impl Executor {
             return;
         }
         let mut lives = std::mem::take(&mut self.data.in_doubt.lives);
-        // Where a key is not served any more, or is being renamed, it is left alone.
+        // Skip keys that are no longer served or are being renamed.
         lives.retain(|(key, _)| step_ms != 0 && check_point(&self.segments, key.point()).is_ok());
         lives.retain(|(key, _)| !self.renames.is_locked(key));
-        // By this time nothing has expired.
+        // At time 0, no record counts as expired.
         let mut transaction = self.transaction(0);
         for (key, expiry_ms) in lives {
             match transaction.load(&key) {
@@ -62,7 +62,7 @@ impl Executor {
                 Ok(_) => {}
                 Err(error) => {
                     let error = error.or_fatal();
-                    tracing::error!(%error, "a time to live cannot be set right");
+                    tracing::error!(%error, "cannot correct a TTL after a clock step");
                 }
             }
         }

@@ -1,5 +1,5 @@
-//! Shell. Transactions: commands that run as one, with nothing between them and in one batch,
-//! unless a key has changed that their client watches.
+//! Shell. WATCH and EXEC. A transaction's commands run without interleaving and commit in one
+//! batch, unless a watched key has changed.
 
 use commands::{Failure, Keyspace as _, Session};
 use planted::Bug;
@@ -17,7 +17,7 @@ const MALFORMED: &str = "ERR RINGKV.EXEC takes keys and versions, then commands 
 type Queued<'a> = (&'a Command, &'static CommandSpec, Vec<RecordKey>);
 
 impl Executor {
-    /// Has a client's session remember the versions of keys.
+    /// Runs WATCH for a direct client by storing the keys' versions in its session.
     pub(super) fn watch(
         &mut self,
         session: &mut Session,
@@ -33,7 +33,7 @@ impl Executor {
         Ok(Verdict::Answer(session.client.watch(watched), batch))
     }
 
-    /// Runs a RINGKV.EXEC: all of it, or nothing yet.
+    /// Runs RINGKV.EXEC. If any of its commands is blocked, none is applied.
     pub(super) fn exec(
         &mut self,
         session: &mut Session,
@@ -119,7 +119,7 @@ impl Executor {
     }
 }
 
-/// The reply to a transaction of which nothing was applied because of this error.
+/// Formats the reply to a transaction that was aborted by `error`.
 fn aborted(error: &str) -> String {
     let reason = error.strip_prefix("ERR ").unwrap_or(error);
     format!("EXECABORT Transaction discarded because of: {reason}")

@@ -1,4 +1,4 @@
-//! Shell. Who may run commands on this node, and how a router shows that it may.
+//! Shell. Access control and the RINGKV.HELLO handshake by which routers authenticate.
 
 use commands::{Failure, Session};
 use resp::Command;
@@ -11,28 +11,28 @@ use super::{Executor, Identity};
 use crate::Access;
 
 impl Executor {
-    /// The same, for those alone who show what is asked for.
+    /// Sets the password and token that connections must present.
     pub(crate) fn with_access(self, access: Access) -> Self {
         Self { access, ..self }
     }
 
-    /// Whether clients have to give a password.
+    /// Whether clients must authenticate with a password.
     pub(crate) const fn asks_password(&self) -> bool {
         self.access.password.is_some()
     }
 
-    /// Whether a command shows a token, which is as good as the password.
+    /// Whether this is a router handshake, whose token replaces the password.
     pub(super) fn is_greeting(&self, spec: Option<&CommandSpec>) -> bool {
         self.access.token.is_some() && spec.is_some_and(|spec| spec.id == Id::RingkvHello)
     }
 
-    /// A router makes sure whom it talks to, and shows that it may.
+    /// Runs RINGKV.HELLO: checks the router's token, and that it has reached the intended shard.
     pub(super) fn hello(&self, session: &mut Session, command: &Command) -> Result<Reply, Failure> {
         let Identity { cluster, server } = &self.identity;
         let hello = Hello::parse(command)
             .ok_or("ERR RINGKV.HELLO takes: 1 ROUTER <cluster> <incarnation> [token]")?;
         if !self.access.admits(hello.token) {
-            let text = "WRONGTOKEN this server asks routers for another token; give both the same \
+            let text = "WRONGTOKEN the router and shard tokens differ; give both the same \
                         --token-file";
             return Err(text.into());
         }

@@ -1,4 +1,4 @@
-//! Shell. What INFO says of this node, beside what its connections know.
+//! Shell. Adds the executor's state and statistics to INFO.
 
 use handoff::Server;
 use resp::redis::Facts;

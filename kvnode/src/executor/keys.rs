@@ -1,4 +1,4 @@
-//! Shell. The keys of a command, where they lie, and whether it may use them now.
+//! Shell. Collects and hashes a command's keys, and checks whether it may use them now.
 
 use std::sync::Arc;
 
@@ -16,27 +16,27 @@ use super::rename_index::Renames;
 use super::transaction::Capture;
 use super::{Admission, Blocked, Executor, Segments};
 
-/// Everything that can keep a command from a key. It does not borrow the records, so that a script
-/// can check a key while it runs.
+/// The state that can block access to a key. It does not borrow the records, so that a running
+/// script can check additional keys.
 #[derive(Clone, Copy)]
 pub(super) struct Guards<'a> {
     pub(super) hash: KeyHash,
     pub(super) segments: &'a Segments,
     pub(super) captures: &'a [Capture],
     pub(super) renames: &'a Renames,
-    /// The ranges that are refused on the command's connection, unless it may overtake others.
+    /// The ranges blocked on the command's connection, or `None` if it may overtake other commands.
     pub(super) marks: Option<&'a RangeSet>,
 }
 
 impl Guards<'_> {
-    /// Whether a command on this key may run, as far as that depends on the key.
+    /// Checks that the key is served and not locked by a rename.
     #[inline]
     pub(super) fn check(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
         self.check_served(key, is_write)?;
         if self.renames.is_locked(key) { Err(self.locked(key.point())) } else { Ok(()) }
     }
 
-    /// The same for the steps of a rename, which may use a locked key.
+    /// Checks only that the key is served. The steps of a rename use this to access locked keys.
     #[inline]
     pub(super) fn check_served(&self, key: &RecordKey, is_write: bool) -> Result<(), Blocked> {
         let point = key.point();
@@ -58,8 +58,8 @@ impl Guards<'_> {
         Ok(())
     }
 
-    /// The refusal of a key that is being renamed. It covers the key's whole slot, because the
-    /// refused command may have other keys there, on which no later command may overtake it.
+    /// Builds the refusal for a key that is being renamed. It covers the key's whole slot, because
+    /// the rejected command may have other keys there, on which no later command may overtake it.
     #[cold]
     pub(super) fn locked(&self, point: Point) -> Blocked {
         let (slot, segment) = (point.slot(), check_point(self.segments, point).ok());
@@ -68,8 +68,8 @@ impl Guards<'_> {
     }
 }
 
-/// Whether a write has to wait, because a handoff that captures it does not keep up. `part` is the
-/// part of a capture's ranges that is to be written.
+/// Blocks a write if a handoff that captures it has a full queue. `part` returns the part of a
+/// capture's ranges that the write touches.
 pub(super) fn check_captures(
     captures: &[Capture],
     part: impl Fn(&RangeSet) -> Option<RingRange>,
@@ -85,18 +85,18 @@ pub(super) fn check_captures(
 }
 
 impl Executor {
-    /// Where the keys of the command at hand lie.
+    /// The hash function for the keys of the current command.
     pub(super) fn key_hash(&self) -> KeyHash {
         KeyHash { hash_tags: self.segments.hash_tags, database: self.database }
     }
 
-    /// The guards for a command of this connection.
     pub(super) fn guards<'a>(&'a self, session: &'a Session) -> Guards<'a> {
         let Self { segments, captures, renames, .. } = self;
         Guards { hash: self.key_hash(), segments, captures, renames, marks: Some(session.marks()) }
     }
 
-    /// Before that, nobody knows where keys lie, or another copy may act as this server.
+    /// Blocks commands until the shard is admitted, because key placement is unknown before that,
+    /// and while the lease is unconfirmed, because another replica may be the leader.
     pub(super) fn check_admission(&self, session: &Session) -> Result<(), Blocked> {
         if let Some(lease) = self.data.writer.store().lease()
             && let Err(arrived) = lease.check(&session.arrived)
@@ -111,7 +111,7 @@ impl Executor {
     }
 }
 
-/// The record keys of a command, in order.
+/// Appends a command's record keys to `keys`, in order.
 pub(super) fn collect_keys(
     command: &Command,
     spec: &CommandSpec,

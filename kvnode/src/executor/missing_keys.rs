@@ -1,8 +1,8 @@
-//! Shell. Lets WATCH notice a missing key that was created and deleted again.
+//! Shell. Lets WATCH detect that a missing key was created and then deleted again.
 //!
 //! A missing key has no version, so WATCH gets a token instead, which is valid until the key is
-//! removed. Forgetting a token is always safe: it only aborts a transaction needlessly. So the
-//! tokens are kept in memory, and a restart, a failover or a handoff drops them.
+//! removed. Forgetting a token is always safe: at worst, a transaction is aborted needlessly.
+//! Tokens are therefore kept in memory only, and a restart, failover or handoff drops them.
 
 use std::collections::HashMap;
 
@@ -23,12 +23,12 @@ pub(super) struct MissingKeys {
 
 impl MissingKeys {
     pub(super) fn new() -> Self {
-        // Negative, so that no token equals a version; random, so that no other process has it.
+        // Negative, so that no token equals a version; random, so that processes do not share any.
         let last_token = -(OsRng.next_u64() >> 2).cast_signed();
         Self { recent: HashMap::new(), older: HashMap::new(), last_token }
     }
 
-    /// The token of a key that is missing now.
+    /// Returns the token of a currently missing key.
     pub(super) fn token(&mut self, point: Point) -> i64 {
         if let Some(token) = self.recent.get(&point) {
             return *token;
@@ -44,7 +44,7 @@ impl MissingKeys {
         token
     }
 
-    /// The key is being removed, so it has existed since its token was given out.
+    /// Invalidates the token of a key that is being removed, and so has existed in the meantime.
     pub(super) fn removed(&mut self, point: Point) {
         if !self.recent.is_empty() && !planted::is(Bug::WatchMissesRecreation) {
             self.recent.remove(&point);
@@ -54,7 +54,7 @@ impl MissingKeys {
         }
     }
 
-    /// Forgets the keys that another server may change from now on.
+    /// Drops the tokens of keys that another shard may change from now on.
     pub(super) fn retain(&mut self, is_owned: impl Fn(Point) -> bool) {
         self.recent.retain(|point, _| is_owned(*point));
         self.older.retain(|point, _| is_owned(*point));

@@ -1,4 +1,4 @@
-//! Shell. Pieces of cluster-wide commands: bounded work on the records of one served segment.
+//! Shell. Runs one chunk of a cluster-wide command: bounded work within a single served range.
 
 use bytes::Bytes;
 use commands::{Failure, Keyspace as _, Piece, PieceKind, Session};
@@ -11,28 +11,28 @@ use super::check::check_marked;
 use super::keys::check_captures;
 use super::{Blocked, Executor, Verdict};
 
-/// How many records one piece looks at, whatever its limit says: a few milliseconds of work.
+/// Maximum records examined per chunk, whatever limit was requested: a few milliseconds of work.
 pub(super) const MAX_PIECE_RECORDS: usize = 2_048;
-/// From so many bytes of records on, a piece ends too.
+/// A chunk also ends after examining this many bytes of records.
 const MAX_PIECE_BYTES: usize = 16 << 20;
 
-/// What came out of a piece.
+/// The result of a chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PieceDone {
-    /// Where to go on; `None` when the range was worked through.
+    /// Where to continue, or `None` if the requested range is finished.
     pub(crate) next: Option<Point>,
-    /// Whether `next` is inside the segment: such a point ends in 64 zero bits.
+    /// Whether `next` lies inside the served range. Its lower 64 bits are then zero.
     pub(crate) is_partial: bool,
     /// How many live keys were counted, found or removed.
     pub(crate) n_keys: u64,
-    /// The found keys, where they were asked for.
+    /// The matching keys, if the chunk lists keys.
     pub(crate) keys: Vec<Bytes>,
-    /// The newest batch on which the answer depends.
+    /// The newest batch that the reply depends on.
     pub(crate) depends_on: BatchNo,
 }
 
 impl Executor {
-    /// Works on the part of the piece that lies in the segment of its start.
+    /// Runs the part of a chunk that lies in the served range containing its start.
     pub(crate) fn run_piece(
         &mut self,
         session: &mut Session,
@@ -52,7 +52,7 @@ impl Executor {
         let segment =
             check_marked(&self.segments, session.marks(), start).map_err(Blocked::Refused)?;
         if matches!(piece.kind, PieceKind::Flush { .. }) {
-            // A key could get behind it.
+            // A migrating key could move to a part of the ring that has already been flushed.
             if let HashTags::Migrating(_) = self.segments.hash_tags {
                 return Err(Blocked::Refused(Refusal::Frozen(segment)));
             }
@@ -61,7 +61,7 @@ impl Executor {
                 ranges.intersection(&segment.into()).iter().next()
             })?;
         }
-        // It ends where the segment ends, and before whatever is refused to this router.
+        // Stop at the end of the served range, or before the next range blocked for this router.
         let marks = session.marks().iter();
         let mark = marks.map(|mark| mark.start()).find(|mark| *mark > start);
         let last = segment.last().min(mark.and_then(Point::previous).unwrap_or(Point::MAX));

@@ -1,8 +1,8 @@
-//! Shell. Carries out the steps of a RENAME; the crate `renaming` decides what they do.
+//! Shell. Executes the steps of a RENAME; the `renaming` crate decides what each step does.
 //!
-//! The intents of a key are a record with the key's name in a reserved database. That record lies
-//! in the key's slot, so it is replicated, handed off and migrated together with the key. It has a
-//! reserved expiry time, by which the expiry index finds all of them when a range arrives.
+//! A key's intents are stored in a record with the same name in a reserved database. That record is
+//! in the key's slot, so it is replicated, handed off and migrated together with the key. Its
+//! reserved expiry time lets the expiry index find all intents when a range is received.
 
 use commands::{Entry, Failure, Keyspace as _, Session, Value};
 use renaming::{Answer, Current, Effect, Intents, Request, Step};
@@ -15,7 +15,7 @@ use super::keys::Guards;
 use super::rename_index::DATABASE;
 use super::{Blocked, Executor, Transaction, Verdict};
 
-/// The expiry time of intents, which is never reached and which no client can set.
+/// The expiry time of intent records. It is never reached, and no client can set it.
 pub(crate) const INTENTS_EXPIRY_MS: u64 = u64::MAX;
 const MALFORMED: &str = "ERR RINGKV.RENAME takes two keys, an id and a step";
 
@@ -35,7 +35,7 @@ impl Executor {
             return self.rename_here(session, &key, &RecordKey::of(hash, other));
         }
         let record_key = RecordKey::of(KeyHash { database: DATABASE, ..hash }, name);
-        // Steps overtake the commands that were refused because of the lock which they release.
+        // A step must overtake the commands that were rejected because of the lock it releases.
         let guards = Guards { marks: None, ..self.guards(session) };
         guards.check_served(&key, true)?;
         guards.check_served(&record_key, true)?;
@@ -103,11 +103,11 @@ impl Executor {
         Ok(Verdict::Answer(answer.into_reply(), space.depends_on()))
     }
 
-    /// Rebuilds the index of intents, after the owned ranges or the places of keys have changed.
+    /// Rebuilds the intent index after the owned ranges or the key placement have changed.
     pub(super) fn load_renames(&mut self) {
         let known = std::mem::take(&mut self.renames).into_record_keys();
         let stored = self.data.writer.store().indexed_from(INTENTS_EXPIRY_MS);
-        // The index may hold entries of records that are gone.
+        // The expiry index may contain entries for deleted records.
         self.renames.has_removed = true;
         let unreadable = |error: StoreError| {
             let error = error.or_fatal();
@@ -127,8 +127,8 @@ impl Executor {
         Ok(())
     }
 
-    /// Tells routers which renames they should finish. Returns whether the expiry index may hold
-    /// entries of intents that are gone.
+    /// Publishes the abandoned renames for routers to finish. Returns whether the expiry index may
+    /// contain entries for deleted intents.
     pub(super) fn report_renames(&mut self) -> bool {
         let now_ms = self.now_ms();
         let reported = self.renames.next_report(now_ms);
@@ -146,7 +146,7 @@ fn load_intents(space: &mut Transaction<'_>, key: &RecordKey) -> Result<Intents,
     Intents::decode(&entry.value).ok_or_else(damaged)
 }
 
-/// The form in which a value travels from the source to the target.
+/// Encodes an entry for transfer from the source shard to the target shard.
 fn encode(Entry { kind, value, expiry_ms, version }: Entry) -> bytes::Bytes {
     Record { version, expiry_ms, kind, value: Some(value) }.encode()
 }

@@ -1,5 +1,5 @@
-//! Pure. The unfinished renames of a server, in memory, so that commands need no lookup to see that
-//! their keys are not locked.
+//! Pure. An in-memory index of a shard's unfinished renames, so that commands can check for locked
+//! keys without reading the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,33 +7,32 @@ use renaming::{Intents, Rename};
 use ring::Point;
 use store::RecordKey;
 
-/// The database of intents. No client can select it.
+/// The database that stores intents. No client can select it.
 pub(super) const DATABASE: u8 = 17;
-/// The most abandoned renames that a server reports at a time, in bytes. The rest follow in the
-/// next reports.
+/// Maximum size of one report of abandoned renames. The rest follow in later reports.
 const MAX_REPORTED_BYTES: usize = 256 << 10;
-/// What each of them counts beside its two names.
+/// Bytes charged per reported rename, in addition to its two key names.
 const REPORTED_OVERHEAD_BYTES: usize = 256;
 
-/// An index of the stored intents in the ranges that this server owns.
+/// An index of the stored intents in the ranges that this shard owns.
 #[derive(Debug, Default)]
 pub(super) struct Renames {
     intents: BTreeMap<RecordKey, Intents>,
     locked: BTreeSet<RecordKey>,
     /// Where the next report starts, so that renames which cannot be finished do not hide others.
     n_skipped: usize,
-    /// Whether a record of intents was removed since this was last reset.
+    /// Whether an intent record was removed since this flag was last reset.
     pub(super) has_removed: bool,
 }
 
 impl Renames {
-    /// Whether commands on this key have to wait for its rename.
+    /// Whether commands on this key must wait for its rename.
     #[inline]
     pub(super) fn is_locked(&self, key: &RecordKey) -> bool {
         !self.locked.is_empty() && self.locked.contains(key)
     }
 
-    /// The record with this key holds these intents now.
+    /// Replaces the indexed intents of a record.
     pub(super) fn set(&mut self, record_key: &RecordKey, intents: Intents) {
         let key = |database: u8| {
             let point = record_key.point().0 ^ u128::from(DATABASE ^ database);
@@ -50,12 +49,11 @@ impl Renames {
         }
     }
 
-    /// The keys of the records that it knows.
     pub(super) fn into_record_keys(self) -> impl Iterator<Item = RecordKey> {
         self.intents.into_keys()
     }
 
-    /// The next abandoned renames to report to routers.
+    /// Returns the next group of abandoned renames to report to routers.
     pub(super) fn next_report(&mut self, now_ms: u64) -> Vec<Rename> {
         let mut n_bytes = 0;
         let fits = |Rename { source, target, .. }: &&Rename| {
@@ -77,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reports_are_bounded_and_take_turns() {
+    fn reports_are_bounded_and_rotate() {
         let mut renames = Renames::default();
         for id in 0..6 {
             let (source, target) = (vec![id; MAX_REPORTED_BYTES / 5], vec![id]);

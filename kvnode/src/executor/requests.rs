@@ -1,5 +1,5 @@
-//! Pure. What the control thread asks of the data thread: to serve other segments, and to copy
-//! writes for a handoff. Every request takes effect between two commands.
+//! Pure. Requests from the control thread to the data thread, such as changing the served ranges or
+//! capturing writes for a handoff. Every request takes effect between two commands.
 
 use std::sync::Arc;
 
@@ -13,63 +13,59 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::{CaptureQueue, Segments};
 
-/// Requests to the data thread; the sender side belongs to the control thread.
+/// The control thread's handle for sending requests to the data thread.
 pub(crate) type ControlSender = mpsc::UnboundedSender<ControlRequest>;
 
-/// A capture is open: every write of its ranges after this goes to its queue.
+/// Confirms that a capture is open: every later write to its ranges goes to its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct OpenedCapture {
-    /// The newest batch that may hold an earlier write; a scan starts when it is durable.
+    /// The newest batch that may contain an earlier write. The scan starts once it is durable.
     pub(crate) batch: BatchNo,
-    /// No earlier write has a version above this, every captured one has.
+    /// Earlier writes have at most this version, and captured writes have a higher one.
     pub(crate) version: Version,
 }
 
-/// A request to the data thread. A sender that was dropped without an answer means that the data
-/// thread has ended.
+/// A request to the data thread. If a response channel closes without a value, the data thread has
+/// exited.
 #[derive(Debug)]
 pub(crate) enum ControlRequest {
-    /// Serve by these segments from now on.
+    /// Replaces the range table.
     Publish {
         segments: Segments,
-        /// Answered when they are in force: the newest batch that holds a write made before. No
-        /// command that was checked against older segments runs any more.
+        /// Receives the newest batch with an earlier write, once the new table is in effect. By
+        /// then, no command that was checked against the old table is still running.
         applied: oneshot::Sender<BatchNo>,
     },
-    /// Copy every later write of the ranges into the queue, and turn removals there into
-    /// tombstones. After a restart this comes before the `Publish` that serves the ranges.
+    /// Copies every later write to the ranges into the queue, and turns removals there into
+    /// tombstones. After a restart, this precedes the `Publish` that serves the ranges.
     OpenCapture {
         id: HandoffId,
         ranges: RangeSet,
         queue: Arc<CaptureQueue>,
-        /// Answered when the capture is in force.
+        /// Notified once the capture is in effect.
         opened: oneshot::Sender<OpenedCapture>,
     },
-    /// End a capture; unknown ones are answered too.
+    /// Closes a capture. Succeeds even if the capture is unknown.
     CloseCapture {
         id: HandoffId,
-        /// Answered when nothing more will be pushed.
+        /// Notified once no more writes will be pushed.
         closed: oneshot::Sender<()>,
     },
-    /// What is stored, by the last count.
+    /// Updates the statistics about stored data.
     Stored(Stored),
-    /// Take a sample for INFO, and publish the current figures to routers.
+    /// Takes a sample for INFO and publishes the current statistics to routers.
     Sample(Replication),
-    /// Remove these records where they are expired still, and served here.
-    Expire {
-        keys: Vec<RecordKey>,
-        /// Answered when that is done.
-        removed: oneshot::Sender<()>,
-    },
-    /// Tell routers which renames are abandoned.
+    /// Removes these records if they are still expired and this shard serves them.
+    Expire { keys: Vec<RecordKey>, removed: oneshot::Sender<()> },
+    /// Publishes the abandoned renames to routers.
     ReportRenames {
-        /// Answered with whether a rename has finished since the last such request.
+        /// Receives whether a rename has finished since the previous request.
         reported: oneshot::Sender<bool>,
     },
-    /// A step with keys on their way to the slots of their hash tags.
+    /// Runs one step of the migration of keys to the slots of their hash tags.
     MigrateTags {
         request: TagRequest,
-        /// The answer, and the batch that has to be on disk before it is given.
+        /// Receives the response, and the batch that must be durable before it is sent.
         done: oneshot::Sender<Result<(TagAnswer, BatchNo), Failure>>,
     },
 }

@@ -15,22 +15,22 @@ use super::{Blocked, DISK_FULL, ExecutorLimits, Transaction, collect_keys, run_o
 const NO_SCRIPT: &str = "NOSCRIPT No matching script. Please use EVAL.";
 const UNKNOWN: &str = "ERR Unknown Redis command called from script";
 const NOT_ALLOWED: &str = "ERR This Redis command is not allowed from script";
-const OTHER_SLOT: &str = "ERR a script may use its KEYS and other keys with the hash tag of its \
-    first key; give its keys one hash tag, such as {user7}:name and {user7}:mail";
+const OTHER_SLOT: &str = "ERR a script may only use its KEYS and keys with the hash tag of its \
+    first key; give all keys the same hash tag, such as {user7}:name and {user7}:mail";
 
-/// Runs scripts; the interpreter is made for the first one.
+/// Runs scripts, creating the interpreter on first use.
 #[derive(Debug, Default)]
 pub(super) struct ScriptRunner(Option<Scripts>);
 
-/// One run of a script.
+/// The state of one script invocation.
 struct Run<'a, 'data> {
     space: &'a mut Transaction<'data>,
     guards: Guards<'a>,
-    /// The script's first key, which decides the slot of all others.
+    /// The script's first key, which determines the slot of all other keys.
     first_key: Option<&'a RecordKey>,
     limits: ExecutorLimits,
     reads_only: bool,
-    /// Why the script was aborted, if the reason is not the interpreter's.
+    /// Why the script was aborted, if the cause lies outside the interpreter.
     aborted: Option<Blocked>,
 }
 
@@ -75,14 +75,14 @@ impl ScriptRunner {
             space,
             guards,
             first_key: keys.first(),
-            // The reply to a call becomes a value of the script.
+            // Replies to calls become Lua values, so the script's memory limit applies.
             limits: ExecutorLimits { max_reply_bytes: scripting::MAX_MEMORY_BYTES, ..limits },
             reads_only: spec.kind == Kind::Read || declares_read_only,
             aborted: None,
         };
         let scripts = self.scripts().map_err(Failure::limit)?;
         match scripts.run(&script, limits.max_reply_bytes, &mut run) {
-            // Else a router would take it for one of ours, and send the script again.
+            // Otherwise a router would mistake it for a refusal and send the script again.
             Ok(Reply::Error(text)) if Refusal::is_one(&text) => {
                 Ok(Reply::Error(format!("ERR {text}").into()))
             }
@@ -98,7 +98,7 @@ impl Host for Run<'_, '_> {
             Ok(reply) => Ok(reply),
             Err(Blocked::Failed(Failure::Refused(text))) => Ok(Reply::Error(text)),
             Err(blocked) => {
-                // The caller reports the reason, and may have the script sent again.
+                // The caller reports the reason, which may cause the script to be retried.
                 self.aborted = Some(blocked);
                 Err(String::new())
             }
@@ -137,7 +137,7 @@ impl Run<'_, '_> {
     }
 
     fn keys_of(&self, command: &Command, spec: &CommandSpec) -> Result<Vec<RecordKey>, Failure> {
-        // Most calls name the first key, which need not be hashed again.
+        // Most calls use the first key, which does not need to be hashed again.
         let is_named = |key: &&RecordKey| spec.has_one_key() && command.arg(1) == Some(key.key());
         let mut keys = Vec::from_iter(self.first_key.filter(is_named).cloned());
         if keys.is_empty() {
@@ -152,7 +152,7 @@ impl Run<'_, '_> {
     }
 }
 
-/// A command that Redis has would have succeeded there, so its absence aborts the script.
+/// An unsupported Redis command aborts the script, because it would have succeeded in Redis.
 fn unknown(command: &Command) -> Failure {
     match missing_feature(command.name()) {
         Some(feature) => Failure::limit(format!("{UNKNOWN}: ringkv does not support {feature}")),
@@ -160,7 +160,7 @@ fn unknown(command: &Command) -> Failure {
     }
 }
 
-/// Scripts run commands on keys only. What Redis refuses too is an error that a script may catch.
+/// Scripts may only call key commands. The error is catchable if Redis rejects the call too.
 fn check_allowed(spec: &CommandSpec) -> Result<(), Failure> {
     let is_refused_by_redis = spec.is_script()
         || spec.kind == Kind::Connection && spec.id != Id::Select
@@ -173,7 +173,7 @@ fn check_allowed(spec: &CommandSpec) -> Result<(), Failure> {
     }
 }
 
-/// The seconds and microseconds at which the script has begun.
+/// Builds the reply to TIME from the script's start time.
 fn time(now_ms: u64) -> Reply {
     let parts = [now_ms / 1_000, now_ms % 1_000 * 1_000];
     Reply::Array(parts.map(|part| Reply::text(part.to_string())).to_vec())

@@ -1,4 +1,5 @@
-//! Pure. What a node owns and may serve, by which commands are checked and routers are answered.
+//! Pure. The ranges that a shard owns and may serve. Commands are checked against this table, and
+//! routers receive a view of it.
 
 use bytes::Bytes;
 use handoff::{Epoch, Server};
@@ -8,32 +9,31 @@ use ring::{HashTags, Point, RangeMap, RingRange};
 use shard_api::router_protocol::{Lookups, Replication, Stored};
 use shard_api::{Claim, Given, NodeView};
 
-/// Whether the node may serve at all.
+/// Whether the shard may serve at all.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// Recovered, and admitted by its own read of the ring document.
+    /// The shard has recovered, and has itself read a ring document that admits it.
     Admitted,
-    /// Not yet, and why: the text after `-LOADING `.
+    /// Not admitted yet. The reason is sent after `-LOADING `.
     Waiting(String),
 }
 
-/// Everything that decides whether a command may run here. A point without a claim is not owned.
+/// The state that decides whether a command may run here. A point without a claim is not owned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Segments {
-    /// Whether the node may serve at all.
     pub(crate) admission: Admission,
-    /// The epoch of the ring document that is durably recorded.
+    /// The epoch of the persisted ring document.
     pub(crate) ring_epoch: Epoch,
-    /// Which keys lie by their hash tags, by that document.
+    /// Which keys are placed by their hash tags, according to that document.
     pub(crate) hash_tags: HashTags,
-    /// What the node owns.
+    /// The owned ranges.
     pub(crate) ranges: RangeMap<Claim>,
-    /// Where ranges went that it has given away: the hint in MOVED.
+    /// The new owners of ranges that were handed off, for the hint in MOVED.
     pub(crate) given: RangeMap<Given>,
 }
 
 impl Segments {
-    /// Of a node that owns nothing and may not serve yet.
+    /// Creates the table of a shard that owns nothing and may not serve yet.
     pub(crate) fn waiting(why: impl Into<String>) -> Self {
         Self {
             admission: Admission::Waiting(why.into()),
@@ -44,8 +44,7 @@ impl Segments {
         }
     }
 
-    /// The segment around a point that is not owned: from the owned range before it to the one
-    /// after, and inside one hint.
+    /// Returns the largest unowned range around `point` that has a single owner hint, or no hint.
     pub(crate) fn gap(&self, point: Point) -> RingRange {
         let unowned = self.ranges.ranges().complement();
         let gap = unowned.range_of(point).unwrap_or(RingRange::FULL);
@@ -58,7 +57,7 @@ impl Segments {
         }
     }
 
-    /// What routers are told of it.
+    /// Builds the view that is published to routers.
     pub(crate) fn view(&self, server: &Server, view: u64, stats: &Stats) -> NodeView {
         NodeView {
             takes_databases: true,
@@ -75,7 +74,7 @@ impl Segments {
     }
 }
 
-/// What routers are told beside the ranges, such as the figures behind INFO and WAIT.
+/// What routers receive in addition to the ranges, such as the statistics behind INFO and WAIT.
 #[derive(Debug, Default)]
 pub(crate) struct Stats {
     pub(super) stored: Stored,
@@ -85,10 +84,10 @@ pub(crate) struct Stats {
     pub(super) abandoned_renames: Vec<Rename>,
 }
 
-/// What the node claims, as its routers see it.
+/// The shard's view, serialized for routers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PublishedView {
-    /// Grows with each change.
+    /// Incremented on every change.
     pub(crate) number: u64,
     /// The JSON of a `NodeView`.
     pub(crate) json: Bytes,
@@ -96,7 +95,7 @@ pub(crate) struct PublishedView {
 
 impl PublishedView {
     pub(super) fn new(view: &NodeView) -> Self {
-        // A view is a tree of numbers and strings: it always has a JSON form.
+        // A view contains only numbers and strings, so serialization cannot fail.
         let json = serde_json::to_vec(view).unwrap_or_default();
         Self { number: view.view, json: json.into() }
     }

@@ -1,5 +1,5 @@
-//! Shell. One step with keys on their way to the slots of their hash tags, between two commands.
-//! No command runs on these keys, so their content stays as it is.
+//! Shell. Runs the steps that migrate keys to the slots of their hash tags. Each step runs between
+//! two commands. Commands on migrating keys are blocked, so their values do not change.
 
 use commands::{Failure, Keyspace as _, Value};
 use resp::commands::MAX_KEY_BYTES;
@@ -11,14 +11,14 @@ use super::check::check_point;
 use super::range::MAX_PIECE_RECORDS;
 use super::{DISK_FULL, Executor};
 
-/// From so many bytes on a step takes no more keys.
+/// A step stops collecting records once it has this many bytes.
 const ENOUGH_BYTES: usize = 1 << 20;
 
-const OTHER_RING: &str = "the server goes by another ring document: ask again by that";
-const NOT_MOVING: &str = "a key is not on its way to this server";
+const OTHER_RING: &str = "the shard has a different ring epoch; retry with the current ring";
+const NOT_MOVING: &str = "a key is not migrating to this shard";
 
 impl Executor {
-    /// The answer, and the batch that has to be on disk before it is given.
+    /// Runs one step. Returns the response, and the batch that must be durable before it is sent.
     pub(super) fn migrate_tags(
         &mut self,
         request: TagRequest,
@@ -48,7 +48,7 @@ impl Executor {
                 n_seen += 1;
                 let Some(database) = key.database() else { continue };
                 let hash = KeyHash { hash_tags: self.segments.hash_tags, database };
-                // What is there already has been put there.
+                // Skip records that are already at their destination.
                 let point = hash.destination(key.key()).filter(|point| *point != key.point());
                 if let Some(point) = point
                     && RecordHead::decode(&content)?.is_live(now_ms)
@@ -93,7 +93,7 @@ impl Executor {
             hash.destination(&record.key).ok_or(NOT_MOVING)?;
             let key = RecordKey::of(hash, &record.key);
             let mut transaction = self.transaction(now_ms);
-            // One that has expired is removed by the look at it.
+            // Loading an expired record already removes it.
             if key.point() != record.point && transaction.load(&key)?.is_some() {
                 transaction.remove(&key);
             }

@@ -39,7 +39,7 @@ const LIMITS: ExecutorLimits = ExecutorLimits {
     max_transaction_time: MAX_TRANSACTION_TIME,
 };
 
-/// An executor over a store in memory, with a router's and another client's session.
+/// An executor over an in-memory store, with one router session and one client session.
 struct Bench {
     executor: Executor,
     store: Store,
@@ -59,7 +59,7 @@ impl Bench {
         Self::at(START_MS)
     }
 
-    /// Of a node that serves the whole ring, at this time.
+    /// Creates a shard that serves the whole ring, with its clock set to `unix_ms`.
     fn at(unix_ms: u64) -> Self {
         Self::on(Arc::default(), unix_ms)
     }
@@ -89,11 +89,11 @@ impl Bench {
         &mut self.executor.limits
     }
 
-    /// Answered at once.
+    /// Sends a control request and returns its response.
     fn control<T>(&mut self, request: impl FnOnce(oneshot::Sender<T>) -> ControlRequest) -> T {
         let (sender, mut answer) = oneshot::channel();
         self.executor.control(request(sender));
-        answer.try_recv().expect("an answer at once")
+        answer.try_recv().expect("an immediate response")
     }
 
     fn publish(&mut self, segments: &Segments) -> BatchNo {
@@ -119,7 +119,7 @@ impl Bench {
         self.executor.execute(&mut self.router, &command(line), Facts::default)
     }
 
-    /// See [`FaultyEngine::damage`].
+    /// Overwrites a stored record with raw bytes; see [`FaultyEngine::damage`].
     fn damage(&self, key: &[u8], record: &'static [u8]) {
         self.engine.damage(RecordKey::new(key).as_bytes(), record).unwrap();
     }
@@ -128,7 +128,7 @@ impl Bench {
         answer_of(self.run(line)).0
     }
 
-    /// The answer as [`show`] has it.
+    /// Runs a command and formats its reply with [`show`].
     fn ask(&mut self, line: &str) -> String {
         show(&self.reply(line))
     }
@@ -141,12 +141,12 @@ impl Bench {
         show(&answer_of(self.run_as_router(line)).0)
     }
 
-    /// The batch on which an answer depends.
+    /// Runs a command and returns the batch that its reply depends on.
     fn batch_of(&mut self, line: &str) -> BatchNo {
         answer_of(self.run(line)).1
     }
 
-    /// Seals, and waits until everything is released.
+    /// Seals the open batch and waits until it is released.
     fn settle(&mut self) {
         let batch = self.executor.seal(Patience::None);
         self.store.sync().expect("synced");
@@ -160,7 +160,7 @@ impl Bench {
     }
 }
 
-/// Splits at spaces; `''` is an empty word.
+/// Splits a line at spaces; `''` is an empty argument.
 fn command(line: &str) -> Command {
     let words: Vec<_> = line.split(' ').map(|word| word.trim_matches('\'')).collect();
     Command::new(&words)
@@ -169,7 +169,7 @@ fn command(line: &str) -> Command {
 fn answer_of(verdict: Verdict) -> (Reply, BatchNo) {
     match verdict {
         Verdict::Answer(reply, batch) | Verdict::AnswerWhenDurable(reply, batch) => (reply, batch),
-        other => panic!("not an answer: {other:?}"),
+        other => panic!("not a reply: {other:?}"),
     }
 }
 
@@ -180,20 +180,20 @@ fn serving() -> Segments {
     segments
 }
 
-/// The range of one point: that of a key.
+/// The range that contains only the key's point.
 fn range_of(key: &str) -> RingRange {
     let point = RecordKey::new(key.as_bytes()).point();
     RingRange::new(point, point).expect("one point")
 }
 
-/// Everything but the key is served, and the key is frozen.
+/// Serves the whole ring, except that the key's point is frozen.
 fn frozen(key: &str) -> Segments {
     let mut segments = serving();
     segments.ranges.insert(range_of(key), Claim { epoch: 1, frozen: true });
     segments
 }
 
-/// Everything but the key is served.
+/// Serves the whole ring, except that the key's point is not owned.
 fn without(key: &str) -> Segments {
     let mut segments = serving();
     segments.ranges.remove(&range_of(key).into());

@@ -1,6 +1,6 @@
-//! Shell. Bounds how long one command keeps all other clients of its shard waiting.
+//! Shell. Limits how long one command can block the other clients of its shard.
 //!
-//! It counts processor time, because a paused process or a busy machine is not the client's fault.
+//! It measures CPU time, because a paused process or a busy machine is not the client's fault.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use commands::Failure;
 use shell::clock::thread_time;
 use tokio::time::Instant;
 
-/// Reading the processor time is a system call, so it is not read before this much wall time.
+/// Reading the CPU time takes a system call, so it is deferred for this much wall time.
 const GRACE: Duration = Duration::from_millis(10);
 
 /// The time limit of one command.
@@ -20,12 +20,12 @@ pub(super) struct TimeLimit {
 enum State {
     NotStarted,
     InGrace(Instant),
-    /// The thread's processor time at the end of the grace period.
+    /// The thread's CPU time at the end of the grace period.
     Counting(Duration),
 }
 
 impl TimeLimit {
-    /// A limit that runs from [`Self::start`] or from the first [`Self::check`].
+    /// Creates a limit that runs from [`Self::start`] or from the first [`Self::check`].
     pub(super) const fn new(max_time: Duration) -> Self {
         Self { max_time, state: State::NotStarted }
     }
@@ -55,7 +55,7 @@ impl TimeLimit {
         }
         let limit = self.max_time.as_millis();
         Err(Failure::limit(format!(
-            "ERR the command ran for too long (over {limit} ms of processor time); split it"
+            "ERR the command ran for too long (over {limit} ms of CPU time); split it"
         )))
     }
 }
@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn time_without_the_processor_does_not_count() {
+    fn idle_time_does_not_count() {
         let long_ago = Instant::now() - Duration::from_secs(3);
         let mut limit =
             TimeLimit { max_time: Duration::from_secs(2), state: State::InGrace(long_ago) };
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn work_counts() {
+    fn cpu_time_counts() {
         let (mut limit, began) = (TimeLimit::new(Duration::from_millis(5)), thread_time());
         while limit.check().is_ok() {}
         assert!(thread_time() - began >= Duration::from_millis(5));

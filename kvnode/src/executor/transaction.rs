@@ -1,5 +1,5 @@
-//! Shell. The keyspace that one command sees: the writer's records, with versions from the clock
-//! and a copy of every write for the handoffs that want it.
+//! Shell. The keyspace that one command sees. It reads and writes through the store's writer,
+//! assigns versions from the clock, and copies writes to the handoffs that capture them.
 //!
 //! A plain command checks everything before its first write, so it writes directly. A script or a
 //! MULTI block can hit a limit halfway, so its writes are staged until it commits.
@@ -22,9 +22,9 @@ use super::segments::Stats;
 use super::time_limit::TimeLimit;
 use super::{CaptureQueue, Captured};
 
-/// The time limit is checked whenever about this much has been loaded.
+/// The time limit is checked each time about this many bytes have been loaded.
 const BYTES_PER_TIME_CHECK: usize = 64 << 10;
-/// What a lookup counts for that, beside its value.
+/// Bytes charged per lookup towards the next time check, in addition to the value.
 const LOOKUP_BYTES: usize = 256;
 
 /// An open capture.
@@ -35,7 +35,7 @@ pub(super) struct Capture {
     pub(super) queue: Arc<CaptureQueue>,
 }
 
-/// The records of a server, and what has to learn of their changes.
+/// A shard's records, and the state that is updated along with them.
 pub(super) struct Data {
     pub(super) writer: Writer,
     pub(super) clock: HybridClock,
@@ -48,18 +48,18 @@ pub(super) struct Data {
 pub(super) struct Transaction<'a> {
     data: &'a mut Data,
     captures: &'a [Capture],
-    /// Whether lookups count as keyspace hits and misses; as in Redis, those of writes do not.
+    /// Whether lookups count as keyspace hits and misses. As in Redis, lookups by writes do not.
     pub(super) counts_hits: bool,
     now_ms: u64,
     depends_on: BatchNo,
-    /// Whether the command gives a time to live, which counts from now.
+    /// Whether the command sets a TTL relative to the current time.
     gives_life: bool,
     time: TimeLimit,
     n_unchecked_bytes: usize,
     staged: Option<Staged>,
 }
 
-/// Writes that nobody else sees yet: the last one of each key.
+/// Uncommitted writes: the latest one for each key.
 struct Staged {
     writes: BTreeMap<RecordKey, (Version, Op)>,
     n_bytes: usize,
@@ -67,7 +67,7 @@ struct Staged {
 }
 
 impl<'a> Transaction<'a> {
-    /// A transaction that writes directly, and may use `max_time` of the processor.
+    /// Creates a transaction that writes directly and may use `max_time` of CPU time.
     pub(super) const fn new(
         data: &'a mut Data,
         captures: &'a [Capture],
@@ -118,20 +118,20 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    /// The newest batch on which an answer depends, by what it read and wrote.
+    /// The newest batch that the transaction has read from or written to.
     pub(super) const fn depends_on(&self) -> BatchNo {
         self.depends_on
     }
 
-    /// Whether writes that grow the data are refused.
+    /// Whether writes that grow the data must be rejected.
     pub(super) fn is_disk_full(&self) -> bool {
         self.data.writer.store().is_disk_full()
     }
 
-    /// The live record of a key, whatever it costs to load.
+    /// Loads the live record of a key, without checking the time limit.
     ///
-    /// Removes an expired record: whoever is told that it has expired shall not see it again, as
-    /// the clock may fall, and that of the range's next owner may be behind.
+    /// An expired record is removed, so that it cannot reappear after a client has seen it expire:
+    /// the clock may step back, and the clock of the range's next owner may be behind.
     pub(super) fn load(&mut self, key: &RecordKey) -> Result<Option<Entry>, StoreError> {
         let Some(Record { version, expiry_ms, kind, value: Some(value) }) = self.record(key)?
         else {
@@ -145,7 +145,7 @@ impl<'a> Transaction<'a> {
         Ok(Some(Entry { kind, value, expiry_ms, version }))
     }
 
-    /// The newest record, which may be expired or a tombstone.
+    /// Reads the newest record, which may be expired or a tombstone.
     fn record(&mut self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         if let Some((_, op)) = self.staged.as_ref().and_then(|staged| staged.writes.get(key)) {
             return Ok(op.record().cloned().map(Record::decode).transpose()?);
@@ -155,7 +155,7 @@ impl<'a> Transaction<'a> {
         Ok(record)
     }
 
-    /// Makes a record under a new version and writes it.
+    /// Writes a record under a new version.
     fn write(
         &mut self,
         key: &RecordKey,
@@ -184,7 +184,7 @@ impl<'a> Transaction<'a> {
         staged.writes.insert(op.key().clone(), (version, op));
     }
 
-    /// Hands a change to the writer, and to the handoffs that want it.
+    /// Passes a write to the writer and to the handoffs that capture it.
     fn apply(&mut self, version: Version, op: Op) {
         let writer = &mut self.data.writer;
         if planted::is(Bug::WritesApart) {
@@ -230,7 +230,7 @@ impl Keyspace for Transaction<'_> {
         debug_assert_eq!(
             self.record(key).ok().flatten().map(|record| record.version),
             Some(entry.version),
-            "its value would be lost"
+            "a stale entry would overwrite a newer value"
         );
         let value = Some(Value { kind: entry.kind, bytes: entry.value.clone() });
         let former_ms = entry.expiry_ms;

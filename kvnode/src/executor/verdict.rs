@@ -1,4 +1,4 @@
-//! Pure. What can come of a command: a reply, or a reason to wait.
+//! Pure. The possible results of executing a command: a reply, or a reason to wait.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,65 +14,63 @@ use store::BatchNo;
 
 use super::CaptureQueue;
 
-const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range wait for a handoff to keep up; the \
+const WRITES_SLOWED: &str = "TRYAGAIN writes to the key's range are throttled by a handoff; the \
     command was not applied";
 
-/// What came of a command.
+/// The result of executing a command.
 #[derive(Debug)]
 pub(crate) enum Verdict {
-    /// It is done; the reply may go out when this batch is released.
+    /// The command has finished. The reply may be sent once this batch is released.
     Answer(Reply, BatchNo),
-    /// As `Answer`, but the batch has to be on disk first, whatever the durability.
+    /// Like [`Self::Answer`], but the batch must be durable first, in any durability mode.
     AnswerWhenDurable(Reply, BatchNo),
-    /// As `Answer`, and then the connection ends.
+    /// Send the reply, then close the connection.
     Close(Reply),
-    /// It cannot run yet; nothing was applied. To be tried again.
+    /// The command cannot run yet and must be retried. Nothing was applied.
     Hold(Hold),
-    /// A cluster-wide command, to be done piece by piece.
+    /// A cluster-wide command, which the connection must run in chunks.
     Walk(Id),
-    /// To be answered when the view differs from this number, or after a while.
+    /// Reply once the view number differs from this one, or after a timeout.
     Watch(u64),
 }
 
 /// What a held command waits for.
 #[derive(Clone, Debug)]
 pub(crate) enum Hold {
-    /// Other segments. The text is the answer when the wait takes too long.
+    /// A new range table. The text is the error to send on timeout.
     Segments(Cow<'static, str>),
-    /// The queue of a capture to fall below its limit.
+    /// A capture's queue dropping below its limit.
     Capture(Arc<CaptureQueue>),
-    /// Batches to be committed.
+    /// Pending batches being committed.
     Backlog,
-    /// The other copies to confirm that this one acts as the server, after that time.
+    /// A quorum confirming this replica's leadership after the given time.
     Lease(Arc<Lease>, Duration),
 }
 
 impl Hold {
-    /// The answer when the wait took too long.
+    /// The error to send when the wait times out.
     pub(crate) fn too_long(&self) -> Cow<'static, str> {
         match self {
             Self::Segments(text) => text.clone(),
             Self::Capture(_) => WRITES_SLOWED.into(),
-            Self::Backlog => {
-                "TRYAGAIN the disk does not keep up; the command was not applied".into()
-            }
+            Self::Backlog => "TRYAGAIN the disk is overloaded; the command was not applied".into(),
             Self::Lease(..) => {
-                "TRYAGAIN the other copies do not answer; the command was not applied".into()
+                "TRYAGAIN the other replicas are not responding; the command was not applied".into()
             }
         }
     }
 }
 
-/// Why a command did not run. Nothing of it was applied.
+/// Why a command did not run. Nothing was applied.
 #[derive(Debug)]
 pub(super) enum Blocked {
-    /// A key is not served here, or not now.
+    /// A key is not served by this shard, at least for now.
     Refused(Refusal),
-    /// A handoff that captures writes of this range does not keep up.
+    /// A handoff that captures writes to this range has a full queue.
     Captured(RingRange, Arc<CaptureQueue>),
-    /// Too much waits to be committed.
+    /// The uncommitted writes exceed their limit.
     Backlog,
-    /// Another copy may act as this server by now.
+    /// The lease is unconfirmed, so another replica may be the leader.
     Unconfirmed(Arc<Lease>, Duration),
     Failed(Failure),
 }

@@ -1,4 +1,4 @@
-//! Shell. One client's connection: commands in, replies out, in one task.
+//! Shell. One client connection: a single task that reads commands, runs them and writes replies.
 
 use std::future::poll_fn;
 use std::io;
@@ -25,39 +25,40 @@ use super::output::Output;
 use super::walk::walk;
 use crate::executor::{Hold, PublishedView, Verdict};
 
-/// How much is read at once.
+/// Minimum buffer space reserved for a read.
 const READ_BYTES: usize = 16 << 10;
-/// The most that is made room for at once, for a long value.
+/// Maximum buffer space reserved at once for a large value.
 const MAX_READ_BYTES: usize = 1 << 20;
-/// How many commands of one connection run before others have their turn.
+/// Maximum number of commands that a connection runs before it yields.
 const COMMANDS_A_TURN: usize = 1_024;
-/// The same in time, looked at now and then, and after each that may take long.
+/// Maximum time that a connection runs before it yields. Checked every `COMMANDS_A_LOOK` commands,
+/// and after each command that can be slow.
 const TURN: Duration = Duration::from_millis(10);
 const COMMANDS_A_LOOK: usize = 16;
 /// How long RINGKV.WATCH waits for a change.
 const WATCH_HEARTBEAT: Duration = Duration::from_secs(1);
-const STOPPING: &str = "TRYAGAIN the server is stopping; the command was not applied";
+const STOPPING: &str = "TRYAGAIN the shard is shutting down; the command was not applied";
 
-/// See the module.
+/// A connection from a router or a direct client.
 pub(super) struct Connection {
     thread: Rc<DataThread>,
     stream: Stream,
     session: Session,
     decoder: CommandDecoder,
     input: BytesMut,
-    /// What came while the client left its replies unread: many write all of a pipeline first.
+    /// Input received while replies are unread. Many clients write a whole pipeline before reading.
     ahead: ReadAhead,
     output: Output,
     memory: Share,
-    /// The batches whose replies may go out.
+    /// The newest batch whose replies may be sent.
     released: watch::Receiver<BatchNo>,
-    /// While this batch is not on disk, `released` follows the durable batches instead.
+    /// Until this batch is durable, `released` tracks durable batches instead.
     syncing: Option<BatchNo>,
     view: watch::Receiver<PublishedView>,
-    /// Looked at before each command; see [`DataThread::wait`].
+    /// Marked as seen before each command; see [`DataThread::wait`].
     changed: watch::Receiver<()>,
     held: Option<Held>,
-    /// No further command is read: the client is done, or broke the protocol.
+    /// No more commands are read, because the client has finished or violated the protocol.
     is_closing: bool,
     is_draining: bool,
 }
@@ -69,11 +70,11 @@ struct Held {
 }
 
 enum Turn {
-    /// Every whole command was run, or the rest waits behind a held one.
+    /// All complete commands have run, or the rest are queued behind a held command.
     Done,
-    /// The rest waits until the client has read its replies.
+    /// The output buffer is full, so the remaining commands wait for the client to read.
     Full,
-    /// Others are to have their turn.
+    /// The connection has used its time slice.
     Yield,
 }
 
@@ -99,7 +100,8 @@ impl Connection {
         }
     }
 
-    /// Serves the client until one of both sides ends. Tells why, if the client has to go.
+    /// Serves the client until either side closes. Returns the limit that the client exceeded, if
+    /// it was disconnected for that reason.
     pub(super) async fn run(mut self) -> io::Result<Option<Excess>> {
         let token = self.thread.drain.clone();
         let draining = token.signaled();
@@ -121,7 +123,7 @@ impl Connection {
                 return self.close().await;
             }
             if self.is_draining && self.is_idle() {
-                // What has arrived by now is still answered; the runtime has to look for it.
+                // Serve input that has already arrived. Yield so that the runtime polls for it.
                 tokio::task::yield_now().await;
                 let before = self.input.len();
                 self.read().await?;
@@ -168,8 +170,8 @@ impl Connection {
         }
     }
 
-    /// The connection ends at the first moment at which nothing of it is unanswered; that of a
-    /// router when the router closes it.
+    /// Starts draining. A client's connection closes as soon as it has no pending commands. A
+    /// router is notified, and is expected to close the connection itself.
     fn begin_drain(&mut self) {
         self.is_draining = true;
         if self.held.take_if(|held| ends_with_drain(&held.hold)).is_some() {
@@ -180,8 +182,8 @@ impl Connection {
         }
     }
 
-    /// Of a command that cannot wait any more. A router hears that nothing from there on was taken,
-    /// and sends it to whoever serves next.
+    /// Rejects a held command during shutdown. A router is notified that neither this command nor
+    /// any later one was executed, and resends them to whichever process serves next.
     fn turn_away(&mut self) {
         if self.session.is_router {
             self.is_closing = true;
@@ -191,7 +193,7 @@ impl Connection {
         }
     }
 
-    /// Whether everything that has arrived is answered, and nobody says when it is over.
+    /// Whether this is a direct client whose commands have all been answered.
     fn is_idle(&self) -> bool {
         !self.session.is_router
             && self.held.is_none()
@@ -205,7 +207,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// Whether to read: commands to be run, or, while replies are unread, to be kept.
+    /// Whether to read more input, either to run it or, while replies are unread, to buffer it.
     fn wants_input(&self, is_unread: bool) -> bool {
         let has_room = self.has_room() || (is_unread && self.has_room_ahead());
         !self.is_closing && self.held.is_none() && has_room
@@ -219,8 +221,8 @@ impl Connection {
         self.ahead.len() < self.thread.config.ahead_bytes_max
     }
 
-    /// Tells how much is kept. Answers until when the client has to have read something, if it has
-    /// to.
+    /// Reports the connection's memory usage to the shared budget. Returns the deadline by which
+    /// the client must read some replies, if there is one.
     async fn look_after_memory(&mut self, is_unread: bool) -> Result<Option<Instant>, Excess> {
         let held_bytes = self.held.as_ref().map_or(0, |held| held.command.raw().len());
         let command_bytes =
@@ -234,7 +236,7 @@ impl Connection {
         poll_fn(|cx| Poll::Ready(memory.keep(kept, Instant::now, cx.waker()))).await
     }
 
-    /// Reads what has arrived by now.
+    /// Reads the available input without waiting.
     async fn read(&mut self) -> io::Result<()> {
         let mut read = pin!(self.stream.read_buf(make_room(&self.decoder, &mut self.input)));
         if let Poll::Ready(n_read) = poll_fn(|cx| Poll::Ready(read.as_mut().poll(cx))).await {
@@ -248,7 +250,7 @@ impl Connection {
         self.session.arrived.set(None);
     }
 
-    /// The newest batch whose replies may go out.
+    /// The newest batch whose replies may be sent.
     fn released(&mut self) -> BatchNo {
         let released = *self.released.borrow_and_update();
         if self.syncing.take_if(|batch| *batch <= released).is_none() {
@@ -258,7 +260,7 @@ impl Connection {
         *self.released.borrow_and_update()
     }
 
-    /// Writes what may go out, as far as the client takes it.
+    /// Writes released replies until the socket would block.
     async fn write_ready(&mut self) -> io::Result<()> {
         let released = self.released();
         let Self { stream, output, .. } = self;
@@ -274,9 +276,9 @@ impl Connection {
         written.await.or_else(|error| self.survive(error))
     }
 
-    /// Drops the replies that a broken connection cannot deliver, so that the commands which have
-    /// arrived still run. Those of a router do not: it has told its clients of the failure, and a
-    /// late write could overwrite what they send next.
+    /// Drops the replies that a broken connection cannot deliver, so that commands already received
+    /// still run. A router's commands are dropped instead: it has reported the failure to its
+    /// clients, and a late write could overwrite what they send next.
     #[cold]
     fn survive(&mut self, error: io::Error) -> io::Result<()> {
         if self.session.is_router || planted::is(Bug::CloseDropsCommands) {
@@ -286,7 +288,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Runs the commands that have arrived whole, as far as replies find room.
+    /// Runs the complete commands in the input buffer while the output buffer has room.
     async fn run_commands(&mut self) -> Turn {
         let began = Instant::now();
         for place in 1..=COMMANDS_A_TURN {
@@ -363,7 +365,7 @@ impl Connection {
                 self.answer(&reply, 0);
                 self.is_closing = true;
                 self.forget_input();
-                // Nothing behind QUIT is read, so what the decoder keeps of it does not matter.
+                // Nothing after QUIT is read, so the decoder's state can be discarded.
                 self.decoder = CommandDecoder::new(limits(&self.thread, &self.session));
             }
             Verdict::Hold(hold) if self.is_draining && ends_with_drain(&hold) => self.turn_away(),
@@ -400,7 +402,7 @@ impl Connection {
         (self.released, self.syncing) = (durable, Some(batch));
     }
 
-    /// Tries the held command once more; past its deadline it fails.
+    /// Retries the held command, or fails it if its deadline has passed.
     async fn retry_held(&mut self) {
         let Some(Held { command, hold, deadline }) = self.held.take() else { return };
         if Instant::now() >= deadline {
@@ -423,26 +425,26 @@ impl Connection {
     }
 }
 
-/// Without leases every command waits a moment for the other copies: no reason to fail it.
+/// Without a lease, every command briefly waits for a quorum. That is no reason to fail it.
 const fn ends_with_drain(hold: &Hold) -> bool {
     !matches!(hold, Hold::Lease(..))
 }
 
-/// Room for the next read.
+/// Reserves buffer space for the next read.
 fn make_room<'a>(decoder: &CommandDecoder, input: &'a mut BytesMut) -> &'a mut BytesMut {
     let missing = decoder.missing(input).min(MAX_READ_BYTES);
     input.reserve(missing.max(READ_BYTES));
     input
 }
 
-/// What the decoder takes of this client.
+/// The decoder limits for this session, which are stricter before authentication.
 fn limits(thread: &DataThread, session: &Session) -> resp::Limits {
     let limits = thread.config.decoder_limits();
     if session.is_locked() { resp::redis::limits_before_password(limits) } else { limits }
 }
 
-/// Reads, or writes replies and returns without a number. A read that does not fill its room tells
-/// the runtime that nothing is left, which spares a call that would say so.
+/// Writes replies and returns `None`, or reads and returns the byte count. After a short read, the
+/// runtime treats the socket as empty, which saves a system call.
 async fn exchange(
     stream: &mut Stream,
     input: &mut BytesMut,
@@ -459,13 +461,13 @@ async fn exchange(
         if !wants_input {
             return Poll::Pending;
         }
-        // A reset ends the input like a close: what has arrived is still executed.
+        // Treat a reset like a close, so that commands already received still run.
         pin!(stream.read_buf(input)).poll(cx).map(|read| Ok(Some(read.unwrap_or(0))))
     })
     .await
 }
 
-/// Writes of what may go out what the client takes.
+/// Writes as much of the released output as the socket accepts.
 fn write(
     stream: &mut Stream,
     output: &mut Output,
@@ -476,7 +478,7 @@ fn write(
     written.map_ok(|n_bytes| output.consume(n_bytes))
 }
 
-/// Waits for this instant; for ever where there is none.
+/// Sleeps until `instant`, or forever if it is `None`.
 async fn reached(instant: Option<Instant>) {
     match instant {
         Some(instant) => sleep_until(instant).await,

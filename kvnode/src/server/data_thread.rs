@@ -1,4 +1,4 @@
-//! Shell. What the tasks of the data thread share.
+//! Shell. The state shared by the data thread's tasks, and the task that seals batches.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -17,18 +17,18 @@ use crate::config::Config;
 use crate::executor::{Executor, Hold};
 use crate::metrics::Metrics;
 
-/// See the module.
+/// The state shared by all connections of a shard.
 pub(super) struct DataThread {
     pub(super) executor: RefCell<Executor>,
     pub(super) config: Config,
-    /// More connections are refused.
+    /// Connections above this limit are refused.
     pub(super) max_connections: usize,
     pub(super) metrics: Arc<Metrics>,
     pub(super) memory: Arc<Budget>,
     pub(super) drain: DrainToken,
-    /// Batches up to this one may be answered.
+    /// The newest batch whose replies may be sent.
     pub(super) released: watch::Receiver<BatchNo>,
-    /// Sent to whenever held commands are to be tried again.
+    /// Notified whenever held commands should be retried.
     pub(super) changed: watch::Sender<()>,
     to_seal: Notify,
     is_sealing: Cell<bool>,
@@ -58,14 +58,15 @@ impl DataThread {
         }
     }
 
-    /// Has the open batch sealed when every connection that is ready now has had its turn.
+    /// Schedules sealing of the open batch for after all currently ready connections have run.
     pub(super) fn seal_soon(&self) {
         if !self.is_sealing.replace(true) {
             self.to_seal.notify_one();
         }
     }
 
-    /// Seals a batch whenever one was asked for. Runs until it is dropped.
+    /// Seals a batch whenever `seal_soon` requests it, and measures commit latency. Runs until it
+    /// is dropped or the store closes.
     pub(super) async fn seal_each_tick(&self, mut lone_writer: Option<LoneWriter>) {
         let mut released = self.released.clone();
         let mut sealed: VecDeque<(BatchNo, Instant)> = VecDeque::new();
@@ -100,8 +101,8 @@ impl DataThread {
         }
     }
 
-    /// Waits until a held command may be tried again, at the latest until the deadline. `changed`
-    /// was last looked at before the command was found to be held, so no change is missed.
+    /// Waits until a held command can be retried, or until the deadline. `changed` must have been
+    /// marked as seen before the command ran, so that no change is missed.
     pub(super) async fn wait(
         &self,
         hold: &Hold,
@@ -122,7 +123,8 @@ impl DataThread {
                     let mut released = self.released.clone();
                     released.mark_unchanged();
                     if self.executor.borrow_mut().has_backlog() {
-                        // An error means that the store is gone, and nothing is to be waited for.
+                        // An error means that the store has closed, so there is nothing to wait
+                        // for.
                         let _ = released.changed().await;
                     }
                 }
@@ -135,7 +137,7 @@ impl DataThread {
         }
     }
 
-    /// What the server says about itself.
+    /// Collects the process and connection statistics for INFO and CONFIG.
     pub(super) fn facts(&self) -> Facts {
         let count = |count: usize| u64::try_from(count).unwrap_or(u64::MAX);
         Facts {

@@ -1,21 +1,21 @@
-//! Pure. When the data thread does an fsync by itself: while it has nothing to do but one batch of
-//! writes after another, on a quick disk. That spares waking a committer and being woken by it, and
-//! the wait for other writers.
+//! Pure. Decides when the data thread performs an fsync inline: while its only work is one batch of
+//! writes after another, on a fast disk. This saves two thread wakeups and the wait for other
+//! writers.
 //!
-//! Whoever else comes waits for that fsync (docs/adr/0002-command-execution.md).
+//! Any other client that arrives must wait for that fsync (docs/adr/0002-command-execution.md).
 
 use std::time::Duration;
 
 use store::Patience;
 
-/// So many batches in a row have to be alone.
+/// Consecutive uncontended batches required before fsyncs run inline.
 const MIN_STREAK: u16 = 16;
-/// Then a streak begins anew: a thread that waits for the disk does not see other writers come.
+/// A streak restarts at this length, because a thread blocked on fsync cannot see other writers.
 const MAX_STREAK: u16 = 512;
-/// A commit that takes longer gains little, and would be felt by a read.
+/// Slower commits gain little from running inline, and would delay reads noticeably.
 const QUICK: Duration = Duration::from_millis(1);
 
-/// See the module.
+/// Tracks the current streak of fast, uncontended batches.
 #[derive(Debug, Default)]
 pub(super) struct LoneWriter {
     n_others: u64,
@@ -23,7 +23,7 @@ pub(super) struct LoneWriter {
 }
 
 impl LoneWriter {
-    /// For the next batch. `n_others` counts all commands so far that were no writes.
+    /// Decides how to commit the next batch. `n_others` is the running total of non-write commands.
     pub(super) fn patience(&mut self, n_others: u64, n_unreleased: usize) -> Patience {
         if std::mem::replace(&mut self.n_others, n_others) != n_others || n_unreleased > 0 {
             self.streak = 0;
@@ -31,7 +31,7 @@ impl LoneWriter {
         if self.streak >= MIN_STREAK { Patience::OneFsync } else { Patience::None }
     }
 
-    /// A batch was released so long after it was sealed.
+    /// Records the time from sealing a batch to its release.
     pub(super) fn released(&mut self, took: Duration) {
         self.streak = if took <= QUICK { (self.streak + 1) % MAX_STREAK } else { 0 };
     }
@@ -41,7 +41,7 @@ impl LoneWriter {
 mod tests {
     use super::*;
 
-    /// Reads before a batch, batches that are still under way, and how long it takes.
+    /// Reads before the batch, batches still in flight, and the commit latency.
     type Batch = (u64, usize, Duration);
     const ALONE: Batch = (0, 0, QUICK);
 
@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn a_committer_takes_some_batches_now_and_then() {
+    fn a_streak_restarts_periodically() {
         let (min, max) = (usize::from(MIN_STREAK), usize::from(MAX_STREAK));
         assert_eq!(n_own_fsyncs(&vec![ALONE; max + min]), max - min);
         assert_eq!(n_own_fsyncs(&vec![ALONE; 3 * max]), 3 * (max - min));

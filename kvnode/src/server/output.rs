@@ -1,21 +1,21 @@
-//! Pure. The replies of one connection on their way out: in order, and none before the batch on
-//! which it depends is released.
+//! Pure. A connection's output buffer. Replies are sent in order, and only after the batch that
+//! they depend on is released.
 
 use std::collections::VecDeque;
 
 use bytes::{Buf as _, BytesMut};
 use store::BatchNo;
 
-/// An empty buffer that has grown past this is given back.
+/// An empty buffer is freed if its capacity exceeds this.
 const KEPT_CAPACITY_BYTES: usize = 64 << 10;
 
-/// See the module.
+/// Encoded replies, with the batches that they wait for.
 #[derive(Debug, Default)]
 pub(super) struct Output {
     bytes: BytesMut,
-    /// How many bytes have left the buffer.
+    /// Total bytes consumed so far.
     n_written: u64,
-    /// Bytes from `start` on wait for the batch; both rise from gate to gate.
+    /// Bytes from a gate's `start` onwards wait for its batch. Both increase from gate to gate.
     gates: VecDeque<Gate>,
 }
 
@@ -26,7 +26,7 @@ struct Gate {
 }
 
 impl Output {
-    /// Appends what `encode` writes, to go out when the batch is released, and all before it.
+    /// Appends a reply, which is sent after all earlier replies and once `batch` is released.
     pub(super) fn push(
         &mut self,
         batch: BatchNo,
@@ -41,7 +41,7 @@ impl Output {
         encode(&mut self.bytes);
     }
 
-    /// The bytes that may go out.
+    /// Returns the bytes that may be sent.
     pub(super) fn ready(&mut self, released: BatchNo) -> &[u8] {
         while self.gates.front().is_some_and(|gate| gate.batch <= released) {
             self.gates.pop_front();
@@ -51,7 +51,7 @@ impl Output {
         self.bytes.get(..end).unwrap_or_default()
     }
 
-    /// Forgets bytes that went out.
+    /// Discards bytes that have been sent.
     pub(super) fn consume(&mut self, n_bytes: usize) {
         self.bytes.advance(n_bytes);
         self.n_written += n_bytes as u64;
@@ -60,7 +60,7 @@ impl Output {
         }
     }
 
-    /// Whether some bytes wait for a batch.
+    /// Whether some bytes are waiting for a batch.
     pub(super) fn is_gated(&self) -> bool {
         !self.gates.is_empty()
     }

@@ -30,7 +30,7 @@ use crate::executor::{Admission, ControlRequest, ControlSender, Segments};
 use crate::metrics::Metrics;
 use crate::ownership::RingSource;
 
-/// The data thread of a server, over a store in memory.
+/// A shard's data thread over an in-memory store.
 struct Harness {
     address: String,
     engine: Arc<FaultyEngine>,
@@ -38,13 +38,13 @@ struct Harness {
     drain: Drain,
     metrics: Arc<Metrics>,
     server: JoinHandle<std::io::Result<()>>,
-    /// As a router greets this server.
+    /// The handshake command that a router sends to this shard.
     hello: String,
     _opened: Opened,
     _dir: TempDir,
 }
 
-/// Small bounds, and waits that no test reaches.
+/// Small size limits, and timeouts that no test reaches.
 fn config() -> Config {
     let any = SocketAddr::from((Ipv4Addr::LOCALHOST, 0));
     let ring_source = RingSource::Coordinator(String::new());
@@ -64,7 +64,7 @@ fn config() -> Config {
     }
 }
 
-/// Runs a test with a server, inside a runtime like that of the data thread.
+/// Runs a test against a server, in a runtime like that of the data thread.
 fn with_server(config: Config, test: impl AsyncFnOnce(&Harness)) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let ended = runtime.expect("a runtime").block_on(LocalSet::new().run_until(async {
@@ -75,7 +75,7 @@ fn with_server(config: Config, test: impl AsyncFnOnce(&Harness)) {
         };
         tokio::time::timeout(Duration::from_secs(60), limited).await
     }));
-    ended.expect("the test ends in time");
+    ended.expect("the test finishes in time");
 }
 
 impl Harness {
@@ -86,7 +86,7 @@ impl Harness {
         let on_failure = Arc::new(|error: &_| panic!("the store failed: {error}"));
         let store = Store::with_engine(Arc::clone(&engine) as Arc<_>, config.store, on_failure);
         let wall = Arc::new(SystemClock::new());
-        let lock = control::lock(&config).expect("a directory of its own");
+        let lock = control::lock(&config).expect("the directory lock");
         let opened = control::open_parts(&config, lock, wall, |_| Ok(store.expect("a store")));
         let opened = opened.expect("a directory");
         let listeners = Listeners::open(&config).expect("free ports");
@@ -112,7 +112,7 @@ impl Harness {
     async fn publish(&self, segments: Segments) {
         let (applied, answer) = oneshot::channel();
         self.requests.send(ControlRequest::Publish { segments, applied }).expect("sent");
-        answer.await.expect("an answer");
+        answer.await.expect("a response");
     }
 
     async fn connect(&self) -> Client {
@@ -121,14 +121,14 @@ impl Harness {
         Client { stream, decoder, input: BytesMut::new() }
     }
 
-    /// Waits until the server has taken so many commands in all.
+    /// Waits until the server has received `n_commands` commands in total.
     async fn wait_for_commands(&self, n_commands: u64) {
         while self.metrics.total_commands() < n_commands {
             tokio::task::yield_now().await;
         }
     }
 
-    /// Tells the server to end, and waits until nobody can connect any more.
+    /// Starts the drain and waits until the listener has closed.
     async fn begin_end(&self) {
         self.drain.start();
         while TcpStream::connect(&self.address).await.is_ok() {
@@ -163,7 +163,7 @@ impl Client {
         self.stream.write_all(bytes).await.expect("written");
     }
 
-    /// The next reply, or `None` where the server has closed the connection.
+    /// Returns the next reply, or `None` if the server has closed the connection.
     async fn receive(&mut self) -> Option<Value> {
         loop {
             if let Some(reply) = self.decoder.decode(&mut self.input).expect("a reply") {
@@ -176,7 +176,7 @@ impl Client {
         }
     }
 
-    /// The next replies, as [`text_of`] writes them; of errors, and after `~`, a part is enough.
+    /// Asserts the next replies, formatted by [`text_of`]. A leading `-` or `~` matches substrings.
     async fn hears(&mut self, replies: &[impl AsRef<str>]) {
         for says in replies.iter().map(AsRef::as_ref) {
             let heard = text_of(self.receive().await);
@@ -190,7 +190,7 @@ impl Client {
 
     async fn hears_nothing_for(&mut self, ms: u64) {
         let early = tokio::time::timeout(Duration::from_millis(ms), self.receive()).await;
-        assert!(early.is_err(), "answered too early: {early:?}");
+        assert!(early.is_err(), "replied too early: {early:?}");
     }
 
     async fn ask(&mut self, line: &str) -> Value {
@@ -198,7 +198,7 @@ impl Client {
         self.receive().await.expect("a reply")
     }
 
-    /// Sends one line after the other, and compares the replies as [`Client::hears`] does.
+    /// Sends each command in turn and checks its reply with [`Client::hears`].
     async fn check(&mut self, exchange: &[(&str, &str)]) {
         for (line, says) in exchange {
             self.send(&[line]).await;
@@ -207,7 +207,7 @@ impl Client {
     }
 }
 
-/// `+OK`, `-ERR why`, `:1`, `$value`, `$nil` or `closed`; other replies as they are debugged.
+/// Formats a reply as `+OK`, `-ERR why`, `:1`, `$value`, `$nil` or `closed`; others use `Debug`.
 fn text_of(reply: Option<Value>) -> String {
     let text = |kind: char, text: &[u8]| format!("{kind}{}", String::from_utf8_lossy(text));
     match reply {
@@ -227,7 +227,7 @@ fn serving() -> Segments {
     segments
 }
 
-/// The range of one point: that of a key.
+/// The range that contains only the key's point.
 fn range_of(key: &str) -> RingRange {
     let point = RecordKey::new(key.as_bytes()).point();
     RingRange::new(point, point).expect("one point")

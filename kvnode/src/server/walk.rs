@@ -1,5 +1,5 @@
-//! Shell. Cluster-wide commands of clients that are connected to a node itself: they see the part
-//! of the ring that the node owns, piece by piece, other clients in between.
+//! Shell. Cluster-wide commands for clients connected directly to a shard. They cover only the
+//! ranges that the shard owns, and run in chunks so that other clients are served in between.
 
 use commands::{Failure, Piece, PieceKind, Session};
 use resp::commands::Id;
@@ -14,11 +14,11 @@ use tokio::time::Instant;
 use super::data_thread::DataThread;
 use crate::executor::{Hold, PieceDone, Segments, Verdict};
 
-/// How many records a piece looks at.
+/// How many records one chunk examines.
 const PIECE_RECORDS: usize = 512;
-const STOPPING: &str = "TRYAGAIN the server is stopping; not everything was done";
+const STOPPING: &str = "TRYAGAIN the shard is shutting down; the command did not finish";
 
-/// Runs a command of kind `Range`; the reply, and the batch on which it depends.
+/// Runs a command of kind `Range`. Returns the reply and the batch that it depends on.
 pub(super) async fn walk(
     thread: &DataThread,
     session: &mut Session,
@@ -35,7 +35,7 @@ pub(super) async fn walk(
         Id::Keys => walker.keys(command).await,
         Id::Scan => walker.scan(command).await,
         Id::RandomKey => walker.random_key().await,
-        other => Err(Reply::Error(format!("ERR {other:?} does not go around the ring").into())),
+        other => Err(Reply::Error(format!("ERR {other:?} is not a range command").into())),
     };
     (outcome.unwrap_or_else(|error| error), walker.depends_on)
 }
@@ -43,7 +43,7 @@ pub(super) async fn walk(
 struct Walker<'a> {
     thread: &'a DataThread,
     session: &'a mut Session,
-    /// Looked at before each piece; see [`DataThread::wait`].
+    /// Marked as seen before each chunk; see [`DataThread::wait`].
     changed: watch::Receiver<()>,
     deadline: Instant,
     depends_on: BatchNo,
@@ -101,7 +101,7 @@ impl Walker<'_> {
         let mut at = Some(Point(start));
         while let Some(done) = self.next_piece(&mut at, count, &kind).await? {
             keys.extend(done.keys.into_iter().map(Reply::Bulk));
-            // A piece may end between keys that share a cursor: then all of them come now.
+            // A chunk can end between keys that share a cursor. Continue until the cursor advances.
             if done.is_partial && at.is_none_or(|at| cursor_at(at.0) > cursor_at(start)) {
                 break;
             }
@@ -124,7 +124,7 @@ impl Walker<'_> {
         Ok(Reply::Null)
     }
 
-    /// The next piece of an owned segment at or after `at`, which moves on; `None` at the end.
+    /// Runs the next chunk of an owned range from `at`, and advances it. Returns `None` at the end.
     async fn next_piece(
         &mut self,
         at: &mut Option<Point>,
@@ -138,7 +138,7 @@ impl Walker<'_> {
                 let mut executor = self.thread.executor.borrow_mut();
                 let range = match owned_from(executor.segments(), from) {
                     Some(range) => range,
-                    // Nothing there; whether anything may be asked at all is for the check to say.
+                    // Nothing is owned. Let the executor's checks produce the right refusal.
                     None if executor.segments().ranges.is_empty() => RingRange::FULL,
                     None => {
                         *at = None;
@@ -187,7 +187,7 @@ impl Walker<'_> {
     }
 }
 
-/// The rest of the first owned segment that has points at or after this one.
+/// Returns the first owned range that reaches `from`, trimmed to start no earlier than `from`.
 fn owned_from(segments: &Segments, from: Point) -> Option<RingRange> {
     let mut ranges = segments.ranges.iter();
     let (range, _) = ranges.find(|(range, _)| range.last() >= from)?;

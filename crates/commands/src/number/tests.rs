@@ -1,7 +1,7 @@
 use super::Decimal;
 
 #[test]
-fn sums_of_decimals() {
+fn adds_decimals() {
     let check = |a: &str, b: &str, expected: &str| {
         let parse = |text: &str| Decimal::parse(text.as_bytes()).expect("a number");
         assert_eq!(parse(a).add(parse(b)).expect("finite").to_string(), expected, "{a} + {b}");

@@ -19,7 +19,7 @@ fn parse(line: &str) -> Result<Piece, String> {
 }
 
 #[test]
-fn pieces() {
+fn parses_chunk_commands() {
     let range = RingRange::new(Point(0x10), Point(0xff)).expect("a range");
     let expect = |line: &str, limit, kind| {
         assert_eq!(parse(line), Ok(Piece { range, limit, kind }), "{line}");
@@ -36,8 +36,8 @@ fn pieces() {
 
     let refuse =
         |line: &str, why: &str| assert!(parse(line).is_err_and(|e| e.contains(why)), "{line}");
-    refuse(&format!("RINGKV.COUNT {HIGH} {LOW} 7"), "a range is");
-    refuse(&format!("RINGKV.COUNT {LOW} 12 7"), "a range is");
+    refuse(&format!("RINGKV.COUNT {HIGH} {LOW} 7"), "a range must be");
+    refuse(&format!("RINGKV.COUNT {LOW} 12 7"), "a range must be");
     refuse(&format!("RINGKV.COUNT {LOW} {HIGH} 0"), "syntax");
     refuse(&format!("RINGKV.COUNT {LOW} {HIGH} x"), "integer");
     refuse(&format!("RINGKV.SCAN {LOW} {HIGH} 5 MATCH"), "syntax");

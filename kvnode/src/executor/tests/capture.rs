@@ -1,6 +1,6 @@
 use super::*;
 
-/// A queue with writes of these batches; their versions count from 1.
+/// Creates a queue with one write per listed batch. Versions start at 1.
 fn queue(batches: &[BatchNo], limit_bytes: usize) -> CaptureQueue {
     let queue = CaptureQueue::new(limit_bytes);
     for (batch, version) in batches.iter().copied().zip(1..) {
@@ -15,7 +15,7 @@ fn queue(batches: &[BatchNo], limit_bytes: usize) -> CaptureQueue {
 }
 
 #[test]
-fn only_durable_batches_are_drained_in_order_and_bounded_but_one() {
+fn drain_returns_durable_writes_in_order_and_at_least_one() {
     let queue = queue(&[1, 1, 1, 1, 2, 4], 1 << 20);
     for (durable, max_bytes, expected) in [
         (0, usize::MAX, &[][..]),
@@ -33,7 +33,7 @@ fn only_durable_batches_are_drained_in_order_and_bounded_but_one() {
 }
 
 #[test]
-fn a_key_that_one_batch_writes_often_takes_the_room_of_one_write() {
+fn consecutive_writes_to_a_key_in_one_batch_are_collapsed() {
     let queue = CaptureQueue::new(1 << 20);
     for version in 1..=1_000 {
         let (key, record) = (RecordKey::new(b"key"), "record".into());
@@ -45,7 +45,7 @@ fn a_key_that_one_batch_writes_often_takes_the_room_of_one_write() {
 }
 
 #[tokio::test(flavor = "current_thread")]
-async fn a_writer_that_waits_is_woken_by_the_drain() {
+async fn draining_wakes_a_waiting_writer() {
     assert!(!queue(&[], 1).over_limit());
     let queue = queue(&[1], 1);
     let drained = queue.drained();

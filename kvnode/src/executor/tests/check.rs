@@ -14,15 +14,15 @@ fn nothing_runs_before_admission() {
         assert_eq!(bench.ask_as_router(line), "LOADING no ring document yet");
     }
     assert_eq!(bench.ask("PING"), "PONG");
-    assert_eq!(*bench.router.marks(), RangeSet::full(), "admitted or not, until resumed");
+    assert_eq!(*bench.router.marks(), RangeSet::full(), "the ring stays blocked until resumed");
 }
 
 #[test]
-fn a_client_is_told_who_owns_what_is_not_here() {
+fn moved_names_the_new_owner() {
     let mut bench = Bench::new();
     let mut segments = without("k");
     bench.publish(&segments);
-    let text = "MOVED key belongs to another server; connect to the router";
+    let text = "MOVED key belongs to another shard; connect to the router";
     assert_eq!(bench.ask("GET k"), text);
     let target = Server { name: "kv-1".into(), incarnation: Incarnation(3) };
     segments.given.insert(range_of("k"), Given { epoch: 5, target });
@@ -34,7 +34,7 @@ fn a_client_is_told_who_owns_what_is_not_here() {
 }
 
 #[test]
-fn a_frozen_key_holds_a_client_and_is_refused_to_a_router() {
+fn a_frozen_key_holds_clients_and_rejects_routers() {
     let mut bench = Bench::new();
     bench.publish(&frozen("k"));
     for line in ["GET k", "SET k v", "MGET other k", "DEL other k"] {
@@ -52,30 +52,30 @@ fn a_frozen_key_holds_a_client_and_is_refused_to_a_router() {
 }
 
 #[test]
-fn a_refused_range_stays_refused_until_it_is_resumed() {
+fn a_rejected_range_stays_blocked_until_resumed() {
     let mut bench = Bench::new();
     bench.publish(&frozen("k"));
     let range = range_text(range_of("k"));
     assert_eq!(bench.ask_as_router("SET k first"), format!("FROZEN {range}"));
-    // The handoff was given up. What was sent behind the refused command must not overtake it.
+    // The handoff is cancelled. Later commands must not overtake the rejected one.
     bench.publish(&serving());
     for line in ["SET k second", "GET k", "MGET other k"] {
         assert_eq!(bench.ask_as_router(line), format!("FROZEN {range}"));
     }
     assert_eq!(bench.ask_as_router("SET other v"), "OK");
-    // The reason is that of the moment.
+    // The refusal reflects the current state of the range.
     bench.publish(&without("k"));
     assert_eq!(bench.ask_as_router("SET k second"), format!("MOVED {range} 0 ?"));
     bench.publish(&serving());
     assert_eq!(bench.ask_as_router(&format!("RINGKV.RESUME {range}")), "OK");
     assert_eq!(bench.ask_as_router("SET k first"), "OK");
     assert!(bench.router.marks().is_empty());
-    // Another connection was never concerned.
+    // Other connections are unaffected.
     assert_eq!(bench.ask("GET k"), "\"first\"");
 }
 
 #[test]
-fn marks_are_bounded() {
+fn blocked_ranges_are_bounded() {
     let mut session = session();
     let range = |n: u128| RingRange::new(Point(n * 10), Point(n * 10 + 1)).expect("a range");
     (0..64).for_each(|n| session.mark(range(n)));
@@ -87,7 +87,7 @@ fn marks_are_bounded() {
 }
 
 #[test]
-fn only_the_right_router_with_the_token_is_welcome() {
+fn the_handshake_checks_identity_and_token() {
     let mut bench = Bench::new();
     let (cluster, incarnation) = (format!("{:032x}", 9), format!("{:032x}", 7));
     let hello = |cluster: &str, rest: &str| format!("RINGKV.HELLO 1 ROUTER {cluster} {rest}");
@@ -97,7 +97,7 @@ fn only_the_right_router_with_the_token_is_welcome() {
     assert_eq!(bench.ask(&hello(&cluster, &cluster)), refused);
     assert!(!bench.client.is_router);
     let answer = bench.ask(&hello(&cluster, &incarnation));
-    assert_eq!(answer, "OK ALWAYS", "it answers after the fsync");
+    assert_eq!(answer, "OK ALWAYS", "the shard replies after fsync");
     assert!(bench.client.is_router);
     assert_eq!(bench.client.protocol(), resp::Protocol::Resp2WithMaps);
     bench.ask(&hello(&cluster, &format!("{incarnation} unused RESP3")));
@@ -114,7 +114,7 @@ fn only_the_right_router_with_the_token_is_welcome() {
 }
 
 #[test]
-fn nothing_is_answered_while_another_copy_may_act() {
+fn commands_are_held_without_a_lease() {
     let (engine, lease) = (Arc::new(FaultyEngine::default()), Arc::new(Lease::default()));
     assert!(engine.lease.set(Arc::clone(&lease)).is_ok());
     let mut bench = Bench::on(engine, START_MS);
@@ -125,11 +125,11 @@ fn nothing_is_answered_while_another_copy_may_act() {
     lease.renew(Some(Duration::MAX), None);
     assert!(matches!(bench.run("GET k"), Verdict::Answer(..)));
     lease.renew(None, None);
-    let Verdict::Hold(Hold::Lease(_, arrived)) = bench.run("GET k") else { panic!("answered") };
+    let Verdict::Hold(Hold::Lease(_, arrived)) = bench.run("GET k") else { panic!("not held") };
     lease.renew(None, Some(arrived));
-    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "asked too early");
+    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "stale renewal");
     lease.renew(None, Some(arrived + Duration::from_nanos(1)));
     assert!(matches!(bench.run("GET k"), Verdict::Answer(..)));
     bench.client.arrived.set(None);
-    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "it came later");
+    assert!(matches!(bench.run("GET k"), Verdict::Hold(Hold::Lease(..))), "a newer command");
 }

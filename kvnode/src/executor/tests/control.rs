@@ -8,7 +8,7 @@ fn range(start: u128, last: u128) -> RingRange {
 }
 
 #[test]
-fn a_gap_ends_at_owned_ranges_and_at_hints() {
+fn a_gap_is_delimited_by_owned_ranges_and_hints() {
     let mut segments = Segments::waiting("recovering");
     segments.ranges.insert(range(10, 19), Claim { epoch: 1, frozen: false });
     segments.ranges.insert(range(20, 29), Claim { epoch: 1, frozen: true });
@@ -23,7 +23,7 @@ fn a_gap_ends_at_owned_ranges_and_at_hints() {
 }
 
 #[test]
-fn a_publish_tells_the_newest_batch_with_a_write() {
+fn publish_returns_the_newest_batch_with_a_write() {
     let mut bench = Bench::new();
     assert_eq!(bench.publish(&serving()), 0);
     bench.ask("SET k v");
@@ -34,7 +34,7 @@ fn a_publish_tells_the_newest_batch_with_a_write() {
 }
 
 #[test]
-fn views_are_numbered_by_what_routers_see() {
+fn the_view_number_changes_only_with_the_content() {
     let mut bench = Bench::new();
     let view = bench.executor.watch_view();
     let seen = || -> NodeView { serde_json::from_slice(&view.borrow().json).expect("a view") };

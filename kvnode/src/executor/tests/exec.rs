@@ -8,7 +8,7 @@ fn check(bench: &mut Bench, exchange: &[(&str, &str)]) {
 }
 
 #[test]
-fn a_transaction_runs_as_one() {
+fn a_transaction_is_atomic() {
     let replies =
         "[OK, ERR value is not an integer or out of range, 2, \"hello\", [\"2\", (nil)], OK]";
     let mut bench = Bench::new();
@@ -31,11 +31,11 @@ fn a_transaction_runs_as_one() {
     let batch = bench.batch_of("GET a");
     bench.settle();
     check(&mut bench, &[("MULTI", "OK"), ("SET a 3", "QUEUED"), ("SET b 3", "QUEUED")]);
-    assert_eq!(bench.batch_of("EXEC"), batch + 1, "all of it is in one batch");
+    assert_eq!(bench.batch_of("EXEC"), batch + 1, "all writes are in one batch");
 }
 
 #[test]
-fn a_change_of_a_watched_key_ends_a_transaction() {
+fn changing_a_watched_key_aborts_the_transaction() {
     for (change, expected) in [
         ("GET k", "[OK]"),
         ("SET other v", "[OK]"),
@@ -49,21 +49,21 @@ fn a_change_of_a_watched_key_ends_a_transaction() {
             &mut bench,
             &[("SET k v", "OK"), ("WATCH k", "OK"), ("WATCH new k", "OK"), ("MULTI", "OK")],
         );
-        // By somebody else, over a router.
+        // Another client makes the change, through a router.
         bench.ask_as_router(change);
         check(&mut bench, &[("SET done 1", "QUEUED")]);
         let (reply, _) = answer_of(bench.run("EXEC"));
         let is_done = reply != Reply::NullArray;
         assert_eq!(if is_done { show(&reply) } else { "null".to_owned() }, expected, "{change}");
         check(&mut bench, &[("EXISTS done", if is_done { "1" } else { "0" })]);
-        // Nothing is watched any more.
+        // EXEC has cleared the watched keys.
         check(&mut bench, &[("SET k w", "OK"), ("MULTI", "OK"), ("GET k", "QUEUED")]);
         check(&mut bench, &[("EXEC", "[\"w\"]")]);
     }
 }
 
 #[test]
-fn a_transaction_waits_until_all_of_it_can_run() {
+fn a_transaction_waits_until_all_its_commands_can_run() {
     let mut bench = Bench::new();
     bench.publish(&frozen("k"));
     let range = range_text(range_of("k"));
@@ -76,7 +76,7 @@ fn a_transaction_waits_until_all_of_it_can_run() {
 }
 
 #[test]
-fn what_is_no_transaction_is_refused() {
+fn a_malformed_exec_is_rejected() {
     let mut bench = Bench::new();
     for words in
         ["", "x", "1 k", "0 9 GET k", "0 0", "0 1 GET", "0 2 SCAN 0", "0 -1 GET", "0 2 GET"]
@@ -87,7 +87,7 @@ fn what_is_no_transaction_is_refused() {
 }
 
 #[test]
-fn a_missing_key_that_came_and_went_ends_a_transaction() {
+fn creating_and_deleting_a_watched_key_aborts_the_transaction() {
     for (changes, is_aborted) in [
         (&["SET k v", "DEL k"][..], true),
         (&["HSET k f v", "HDEL k f"], true),
@@ -132,7 +132,7 @@ fn every_limit_aborts_a_whole_transaction_or_script() {
         (|limits| limits.max_atomic_bytes = 5_000, "COPY {t}k {t}l", "may write at most 5000"),
         (|limits| limits.max_reply_bytes = 4_000, "GET {t}k", "limit|too "),
         (|limits| limits.max_value_bytes = 5_000, "APPEND {t}k x", "exceeds maximum"),
-        (|limits| limits.max_value_bytes = 8, "HSET {t}h field value", "a hash takes 8 bytes"),
+        (|limits| limits.max_value_bytes = 8, "HSET {t}h field value", "over the limit of 8 bytes"),
         (|limits| limits.max_value_bytes = 1, "SET {t}l long", "over the limit of 1 bytes"),
         (|_| (), "LCS {t}k {t}k", "the strings are too long"),
         (|_| (), "GET t", "damaged"),
@@ -157,7 +157,7 @@ fn every_limit_aborts_a_whole_transaction_or_script() {
 }
 
 #[test]
-fn a_script_that_is_aborted_takes_its_transaction_with_it() {
+fn an_aborted_script_aborts_its_transaction() {
     let mut bench = Bench::new();
     let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('LPUSH',KEYS[1],1) 1 b";
     check(&mut bench, &[("MULTI", "OK"), ("SET a 1", "QUEUED"), (script, "QUEUED")]);
@@ -166,7 +166,7 @@ fn a_script_that_is_aborted_takes_its_transaction_with_it() {
 }
 
 #[test]
-fn a_plain_command_that_loads_large_values_for_too_long_changes_nothing() {
+fn a_plain_command_that_exceeds_the_time_limit_changes_nothing() {
     let mut bench = Bench::new();
     check(&mut bench, &[("SETRANGE a 99999 x", "100000"), ("SETRANGE b 99999 x", "100000")]);
     bench.limits().max_transaction_time = Duration::ZERO;
@@ -175,7 +175,7 @@ fn a_plain_command_that_loads_large_values_for_too_long_changes_nothing() {
 }
 
 #[test]
-fn staged_writes_reach_a_handoff_in_the_order_of_their_versions() {
+fn staged_writes_are_captured_in_version_order() {
     let mut bench = Bench::new();
     let queue = bench.open_capture(RangeSet::full(), 1 << 20);
     let sets: String = (0..20).map(|n| format!(" 3 SET k{} v", n % 15)).collect();

@@ -5,7 +5,7 @@ use super::*;
 const HOUR_MS: u64 = 3_600_000;
 
 #[test]
-fn a_clock_that_is_ahead_for_a_moment_takes_nothing_away() {
+fn a_brief_forward_clock_step_expires_nothing() {
     let mut bench = Bench::new();
     bench.ask("SET k v EX 10");
     bench.time.set_ahead(HOUR_MS);
@@ -20,7 +20,7 @@ fn a_clock_that_is_ahead_for_a_moment_takes_nothing_away() {
 }
 
 #[test]
-fn who_was_told_that_a_key_has_expired_does_not_see_it_again() {
+fn a_key_seen_as_expired_never_reappears() {
     let mut bench = Bench::new();
     let queue = bench.open_capture(range_of("asked").into(), 1 << 20);
     bench.ask("SET asked v EX 10");
@@ -28,19 +28,19 @@ fn who_was_told_that_a_key_has_expired_does_not_see_it_again() {
     bench.time.set_ahead(HOUR_MS);
     assert_eq!(bench.ask("GET asked"), "\"v\"");
     bench.time.pass(2_000);
-    assert_eq!(bench.ask("GET asked"), "(nil)", "the clock is ahead for long enough");
+    assert_eq!(bench.ask("GET asked"), "(nil)", "the clock step is confirmed");
     bench.time.set_ahead(0);
     assert_eq!(bench.ask("MGET asked unasked"), "[(nil), \"v\"]");
     bench.settle();
     let stored = bench.stored("asked").expect("a tombstone");
-    assert_eq!(stored.value, None, "gone for good, and for the range's next owner");
+    assert_eq!(stored.value, None, "a tombstone is stored for the range's next owner");
     let captured = queue.drain_durable(u64::MAX, usize::MAX);
     assert_eq!(captured.last().map(|last| last.version), Some(stored.version));
 }
 
-/// As when a clock that was wrong from the start is set, or a machine goes on after a pause.
+/// This happens when a wrong clock is corrected, or when a machine resumes after a pause.
 #[test]
-fn what_got_a_time_to_live_in_doubt_lives_for_that_time() {
+fn a_ttl_set_during_a_clock_step_keeps_its_duration() {
     for step_ms in [HOUR_MS, HOUR_MS.wrapping_neg()] {
         let mut bench = Bench::new();
         bench.time.set_ahead(step_ms);
@@ -52,7 +52,7 @@ fn what_got_a_time_to_live_in_doubt_lives_for_that_time() {
         bench.time.pass(2_000);
         assert_eq!(bench.ask("PTTL short"), "1000");
         assert_eq!(bench.ask("PTTL long"), "98000");
-        assert_eq!(bench.ask("PTTL until"), "7198000", "an end that is given as such is not moved");
+        assert_eq!(bench.ask("PTTL until"), "7198000", "an absolute expiry is not shifted");
         bench.time.pass(1_000);
         assert_eq!(bench.ask("MGET short long"), "[(nil), \"vw\"]");
     }

@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What waits in the queue, from the first to the last.
+/// Drains the queue and decodes its records, in order.
 fn records(queue: &CaptureQueue) -> Vec<(RecordKey, Record)> {
     let drained = queue.drain_durable(u64::MAX, usize::MAX);
     let decode = |entry: Captured| {
@@ -16,7 +16,7 @@ fn records(queue: &CaptureQueue) -> Vec<(RecordKey, Record)> {
 }
 
 #[test]
-fn a_removal_is_a_tombstone_where_a_capture_is_open() {
+fn a_captured_removal_writes_a_tombstone() {
     let mut bench = Bench::new();
     bench.ask("MSET k v l v");
     let queue = bench.open_capture(range_of("k").into(), 1 << 20);
@@ -27,7 +27,7 @@ fn a_removal_is_a_tombstone_where_a_capture_is_open() {
     assert_eq!(bench.stored("k"), Some(found[0].1.clone()), "in the same batch");
     assert_eq!(bench.stored("l"), None);
     assert_eq!([bench.ask("DEL k"), bench.ask("GET k")], ["0", "(nil)"]);
-    assert_eq!(queue.len_bytes(), 0, "nothing was there to remove");
+    assert_eq!(queue.len_bytes(), 0, "the key was already removed");
     bench.ask("SET k again");
     assert_eq!(records(&queue).len(), 1);
     bench.control(|closed| ControlRequest::CloseCapture { id: HandoffId(1), closed });
@@ -36,7 +36,7 @@ fn a_removal_is_a_tombstone_where_a_capture_is_open() {
 }
 
 #[test]
-fn expired_records_are_removed_when_told_so() {
+fn an_expire_request_removes_only_served_expired_records() {
     let mut bench = Bench::new();
     let queue = bench.open_capture(range_of("k").into(), 1 << 20);
     bench.ask("SET k v PXAT 9000000000000");
@@ -52,15 +52,15 @@ fn expired_records_are_removed_when_told_so() {
     assert_eq!(n_removed(&mut bench), 0);
     bench.time.pass(9_000_000_000_000);
     bench.publish(&frozen("k"));
-    assert_eq!(n_removed(&mut bench), 0, "a frozen range is left alone");
+    assert_eq!(n_removed(&mut bench), 0, "a frozen range is skipped");
     bench.publish(&without("k"));
-    assert_eq!(n_removed(&mut bench), 0, "a range of another is left alone");
+    assert_eq!(n_removed(&mut bench), 0, "an unowned range is skipped");
     bench.publish(&serving());
     assert_eq!([n_removed(&mut bench), n_removed(&mut bench)], [1, 0]);
 }
 
 #[test]
-fn writers_wait_for_a_capture_that_is_full() {
+fn writers_wait_for_a_full_capture_queue() {
     let mut bench = Bench::new();
     let queue = bench.open_capture(range_of("k").into(), 1);
     assert_eq!(bench.ask("SET k v"), "OK");
@@ -90,10 +90,9 @@ fn line() -> impl Strategy<Value = String> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// A target that starts with what was there before the capture, and applies what is captured,
-    /// ends up with what the source has.
+    /// Applying the captured writes to the state from before the capture yields the source's state.
     #[test]
-    fn a_capture_holds_every_write(
+    fn a_capture_contains_every_write(
         before in proptest::collection::vec(line(), 0..10),
         after in proptest::collection::vec((line(), any::<bool>()), 0..40),
     ) {

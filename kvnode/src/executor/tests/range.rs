@@ -4,14 +4,14 @@ fn fill(bench: &mut Bench, n_keys: usize) {
     (0..n_keys).for_each(|n| drop(bench.ask(&format!("SET key{n} v"))));
 }
 
-/// Where to go on, `(nil)` at the end, and what was found or how much.
+/// Runs a chunk. Returns the point at which to continue (`(nil)` at the end) and the result.
 fn piece(bench: &mut Bench, line: &str) -> (String, Reply) {
     let Reply::Array(pair) = answer_of(bench.run_as_router(line)).0 else { panic!("{line}") };
     let [next, result] = <[Reply; 2]>::try_from(pair).expect("two elements");
     (show(&next).trim_matches('"').to_owned(), result)
 }
 
-/// Runs pieces from the start of the ring to its end.
+/// Runs chunks from the start of the ring to its end.
 fn go_around(bench: &mut Bench, name: &str, rest: &str) -> Vec<Reply> {
     let (mut results, mut from) = (Vec::new(), Point::MIN);
     loop {
@@ -21,7 +21,7 @@ fn go_around(bench: &mut Bench, name: &str, rest: &str) -> Vec<Reply> {
             return results;
         }
         let next = next.parse().expect("a point");
-        assert!(from < next, "it goes forward");
+        assert!(from < next, "the cursor advances");
         from = next;
     }
 }
@@ -31,7 +31,7 @@ fn sum(results: &[Reply]) -> i64 {
 }
 
 #[test]
-fn pieces_cover_the_ring_once() {
+fn chunks_cover_the_ring_exactly_once() {
     let mut bench = Bench::new();
     fill(&mut bench, 100);
     bench.settle();
@@ -54,7 +54,7 @@ fn pieces_cover_the_ring_once() {
 }
 
 #[test]
-fn a_piece_ends_with_the_segment_of_its_start() {
+fn a_chunk_stops_at_the_end_of_its_served_range() {
     let mut bench = Bench::new();
     fill(&mut bench, 10);
     bench.publish(&without("key3"));
@@ -63,7 +63,7 @@ fn a_piece_ends_with_the_segment_of_its_start() {
     assert_eq!(piece(&mut bench, &whole).0, gap.start().to_string());
     let line = format!("RINGKV.COUNT {} {} 1000", gap.start(), Point::MAX);
     assert_eq!(bench.ask_as_router(&line), format!("MOVED {} 0 ?", range_text(gap)));
-    // The point is marked, other pieces are not concerned.
+    // The point stays blocked until it is resumed.
     bench.publish(&serving());
     for line in [&line, "GET key3"] {
         assert_eq!(bench.ask_as_router(line), format!("FROZEN {}", range_text(gap)));
@@ -73,7 +73,7 @@ fn a_piece_ends_with_the_segment_of_its_start() {
 }
 
 #[test]
-fn a_piece_ends_before_what_is_refused_to_its_router() {
+fn a_chunk_stops_before_a_blocked_range() {
     let mut bench = Bench::new();
     fill(&mut bench, 10);
     bench.publish(&frozen("key3"));
@@ -86,13 +86,13 @@ fn a_piece_ends_before_what_is_refused_to_its_router() {
     let flush = format!("RINGKV.FLUSH {} 1000", range_text(RingRange::FULL));
     assert_eq!(piece(&mut bench, &flush).0, range_of("key3").start().to_string());
     assert_eq!(bench.ask("GET key3"), "\"v\"");
-    // To others nothing was refused.
+    // The range is not blocked on other connections.
     assert!(bench.ask(&flush).starts_with("[(nil), "));
     assert_eq!(bench.ask("GET key3"), "(nil)");
 }
 
 #[test]
-fn pieces_depend_on_what_they_saw() {
+fn a_chunk_depends_on_the_batches_it_read() {
     let mut bench = Bench::new();
     let count = format!("RINGKV.COUNT {} 1000", range_text(RingRange::FULL));
     assert_eq!(bench.batch_of(&count), 0);
@@ -106,7 +106,7 @@ fn pieces_depend_on_what_they_saw() {
 }
 
 #[test]
-fn a_piece_is_of_one_database_or_a_flush_of_all() {
+fn a_chunk_covers_one_database_unless_it_flushes_all() {
     let mut bench = Bench::new();
     for (database, n_keys) in [(0, 2), (1, 3), (16, 1)] {
         for n in 0..n_keys {
@@ -126,7 +126,7 @@ fn a_piece_is_of_one_database_or_a_flush_of_all() {
     assert_eq!(bench.ask_as_router(&scan), "[(nil), [\"k0\"]]");
     assert_eq!(bench.ask_as_router(&format!("RINGKV.IN 1 RINGKV.FLUSH {whole} 10")), "[(nil), 3]");
     assert_eq!(bench.ask_as_router(&format!("RINGKV.FLUSH {whole} 10 ALL")), "[(nil), 2]");
-    assert_eq!(count(&mut bench, 16), "[(nil), 1]", "no client's database");
+    assert_eq!(count(&mut bench, 16), "[(nil), 1]", "internal databases are not flushed");
     for line in ["RINGKV.IN 1 PING", "RINGKV.IN x GET k", "RINGKV.IN 1 RINGKV.IN 1 GET k"] {
         assert!(bench.ask_as_router(line).starts_with("ERR RINGKV.IN takes"), "{line}");
     }

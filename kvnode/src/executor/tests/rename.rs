@@ -30,13 +30,13 @@ fn keys_of_one_shard_are_renamed_in_one_batch() {
 }
 
 #[test]
-fn a_locked_key_holds_back_every_command_until_its_rename_is_decided() {
+fn a_locked_key_blocks_commands_until_its_rename_is_decided() {
     let (mut bench, commit) = locked();
     let script = "EVAL redis.call('SET',KEYS[1],1)redis.call('GET','a') 1 {a}x";
     for line in ["GET a", "SET a w", "DEL c a", "WATCH a", "RINGKV.RENAME a c 2 LOCK", script] {
         assert!(is_held(&mut bench, line), "{line}");
     }
-    assert_eq!(bench.ask("EXISTS {a}x"), "0", "the script is sent again, and has left nothing");
+    assert_eq!(bench.ask("EXISTS {a}x"), "0", "the held script wrote nothing");
     assert_eq!(bench.ask_as_router("RINGKV.IN 1 EXISTS a"), "0");
     let slot = range_text(RecordKey::new(b"a").point().slot());
     assert_eq!(bench.ask_as_router("GET a"), format!("FROZEN {slot}"));
@@ -51,7 +51,7 @@ fn a_locked_key_holds_back_every_command_until_its_rename_is_decided() {
 }
 
 #[test]
-fn an_aborted_rename_cannot_commit_any_more() {
+fn an_aborted_rename_cannot_commit() {
     let (mut bench, commit) = locked();
     bench.ask("SET b old");
     assert_eq!(bench.ask("RINGKV.RENAME b a 1 OPEN"), "1");
@@ -62,7 +62,7 @@ fn an_aborted_rename_cannot_commit_any_more() {
 }
 
 #[test]
-fn a_lock_outlives_a_restart_and_comes_with_its_range() {
+fn a_lock_survives_a_restart_and_moves_with_its_range() {
     let (mut bench, _) = locked();
     bench.settle();
     let mut bench = Bench::on(Arc::clone(&bench.engine), START_MS);
@@ -75,7 +75,7 @@ fn a_lock_outlives_a_restart_and_comes_with_its_range() {
 }
 
 #[test]
-fn routers_hear_of_abandoned_renames_and_the_index_forgets_finished_ones() {
+fn abandoned_renames_are_reported_and_finished_ones_are_pruned() {
     let (mut bench, _) = locked();
     let abandoned = |bench: &mut Bench| {
         bench.control(|reported| ControlRequest::ReportRenames { reported });
@@ -96,7 +96,7 @@ fn routers_hear_of_abandoned_renames_and_the_index_forgets_finished_ones() {
 }
 
 #[test]
-fn a_full_disk_still_lets_a_rename_be_finished() {
+fn a_rename_can_finish_on_a_full_disk() {
     let (mut bench, _) = locked();
     bench.settle();
     bench.engine.faults().free_bytes = Some(0);

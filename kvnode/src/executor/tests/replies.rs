@@ -3,7 +3,7 @@ use store::MAX_KEY_BYTES;
 use super::*;
 
 #[test]
-fn every_answer_waits_for_the_write_that_it_depends_on() {
+fn every_reply_waits_for_the_write_it_depends_on() {
     let mut bench = Bench::new();
     bench.ask("SET clean v");
     bench.settle();
@@ -24,12 +24,12 @@ fn every_answer_waits_for_the_write_that_it_depends_on() {
         assert_eq!(bench.batch_of(line), 0, "{line}");
     }
     for line in ["DEL k", "GET k", "DEL k"] {
-        assert_eq!(bench.batch_of(line), 4, "a removal is waited for too: {line}");
+        assert_eq!(bench.batch_of(line), 4, "replies also wait for removals: {line}");
     }
 }
 
 #[test]
-fn commands_are_checked() {
+fn commands_are_validated() {
     let mut bench = Bench::new();
     let fits = "k".repeat(MAX_KEY_BYTES);
     let set = |key: &str| format!("SET {key} v");
@@ -49,7 +49,7 @@ fn commands_are_checked() {
 }
 
 #[test]
-fn a_full_disk_refuses_growth_only() {
+fn a_full_disk_rejects_only_growing_writes() {
     let mut bench = Bench::new();
     bench.ask("SET k v");
     bench.settle();
@@ -64,7 +64,7 @@ fn a_full_disk_refuses_growth_only() {
 }
 
 #[test]
-fn damage_is_told_and_not_served() {
+fn a_damaged_record_returns_an_error() {
     let mut bench = Bench::new();
     bench.ask("SET k v");
     bench.settle();
@@ -73,12 +73,12 @@ fn damage_is_told_and_not_served() {
         let text = bench.ask(line);
         assert!(text.starts_with("ERR stored data is damaged"), "{line}: {text}");
     }
-    assert_eq!(bench.ask("SET k w"), "OK", "an overwrite repairs");
+    assert_eq!(bench.ask("SET k w"), "OK", "overwriting repairs the record");
     assert_eq!(bench.ask("GET k"), "\"w\"");
 }
 
 #[test]
-fn commands_wait_while_too_much_is_uncommitted() {
+fn commands_wait_while_the_commit_backlog_is_full() {
     let mut bench = Bench::new();
     bench.limits().max_pending_bytes = 1;
     assert_eq!(bench.ask("SET k v"), "OK");

@@ -9,7 +9,7 @@ fn eval(bench: &mut Bench, text: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn a_lock_is_released_by_its_owner_alone() {
+fn only_the_owner_releases_a_lock() {
     let release = "if redis.call('get', KEYS[1]) == ARGV[1] then return redis.call('del', KEYS[1]) \
         else return 0 end";
     let mut bench = Bench::new();
@@ -20,7 +20,7 @@ fn a_lock_is_released_by_its_owner_alone() {
 }
 
 #[test]
-fn a_script_sees_its_own_writes_and_all_or_none_of_them_count() {
+fn a_script_reads_its_own_writes_and_commits_atomically() {
     let mut bench = Bench::new();
     let text = "redis.call('SET', KEYS[1], 'a', 'PX', 5000) redis.call('APPEND', KEYS[1], 'b') \
         return {redis.call('GET', KEYS[1]), redis.call('PTTL', KEYS[1])}";
@@ -28,7 +28,7 @@ fn a_script_sees_its_own_writes_and_all_or_none_of_them_count() {
     let text = "redis.call('PERSIST', KEYS[1]) return redis.call('TTL', KEYS[1])";
     assert_eq!(eval(&mut bench, text, &[]), "-1");
     assert_eq!(bench.ask("GET k"), "\"ab\"");
-    // An error of its own does not undo what was done, as in Redis.
+    // As in Redis, an error raised by the script does not roll back its writes.
     let caught = eval(&mut bench, "redis.call('SET', KEYS[1], 'c') error('later')", &[]);
     assert!(caught.starts_with("ERR user_script:1: later"), "{caught}");
     assert_eq!(bench.ask("GET k"), "\"c\"");
@@ -38,12 +38,12 @@ fn a_script_sees_its_own_writes_and_all_or_none_of_them_count() {
 }
 
 #[test]
-fn a_script_has_the_keys_of_one_slot_and_nothing_else() {
+fn a_script_is_restricted_to_key_commands_in_one_slot() {
     let mut bench = Bench::new();
     for (text, expected) in [
         (
             "return redis.call('GET', 'other')",
-            "ERR a script may use its KEYS and other keys with the hash tag",
+            "ERR a script may only use its KEYS and keys with the hash tag",
         ),
         ("redis.call('SET', '{k}:17', 'x') return redis.call('GET', '{k}:17')", "\"x\""),
         ("return redis.call('RINGKV.GET', KEYS[1])", "ERR This Redis command is not allowed from"),
@@ -56,7 +56,7 @@ fn a_script_has_the_keys_of_one_slot_and_nothing_else() {
             "ERR Lua redis lib command arguments must be strings",
         ),
         ("return #redis.call('TIME')", "2"),
-        // A router would send it again.
+        // Without the ERR prefix, a router would retry the script.
         ("return {err = 'LOADING soon'}", "ERR LOADING soon"),
     ] {
         let reply = eval(&mut bench, text, &[]);
@@ -90,7 +90,7 @@ fn a_script_has_the_keys_of_one_slot_and_nothing_else() {
 }
 
 #[test]
-fn scripts_say_what_they_do_and_see_errors_as_text() {
+fn shebang_flags_are_enforced_and_caught_errors_are_strings() {
     let mut bench = Bench::new();
     let write = "redis.call('SET', KEYS[1], 'x')";
     let refused = eval(&mut bench, &format!("#!lua flags=no-writes\n{write}"), &[]);
@@ -119,7 +119,7 @@ fn a_script_waits_until_all_of_its_keys_are_served() {
 }
 
 #[test]
-fn a_full_disk_takes_only_scripts_that_do_not_grow_the_data() {
+fn a_full_disk_allows_only_scripts_that_do_not_grow_the_data() {
     let mut bench = Bench::new();
     assert_eq!(bench.ask("SET k v"), "OK");
     bench.settle();

@@ -1,6 +1,6 @@
-//! What each command does, run through the executor of a shard that owns the whole ring.
+//! Command semantics, tested through the executor of a shard that owns the whole ring.
 
-/// Tests by their names and scripts; see [`check`].
+/// Defines one test per name and script; see [`check`].
 macro_rules! scripts {
     ($($name:ident $script:literal)*) => {
         $(#[test]
@@ -21,7 +21,7 @@ mod versioned;
 
 use super::{Bench, Reply};
 
-/// `OK`, `(nil)`, `3`, `"bytes"`, `[1, (nil)]`; errors begin with their code.
+/// Formats a reply as `OK`, `(nil)`, `3`, `"bytes"` or `[1, (nil)]`. Errors start with their code.
 pub(super) fn show(reply: &Reply) -> String {
     match reply {
         Reply::Ok => "OK".to_owned(),
@@ -33,11 +33,11 @@ pub(super) fn show(reply: &Reply) -> String {
         Reply::Array(values) => {
             format!("[{}]", values.iter().map(show).collect::<Vec<_>>().join(", "))
         }
-        other => panic!("no command on keys answers so: {other:?}"),
+        other => panic!("unexpected reply to a key command: {other:?}"),
     }
 }
 
-/// Runs lines `command -> reply`; a line `+n` lets n milliseconds pass.
+/// Runs lines of the form `command -> reply`. A line `+n` advances the clock by n milliseconds.
 fn check(bench: &mut Bench, script: &str) {
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         if let Some(ms) = line.strip_prefix('+') {

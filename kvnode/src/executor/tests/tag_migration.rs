@@ -5,7 +5,7 @@ use shard_api::{TagAnswer, TagRequest, TagStep, TaggedRecord};
 
 use super::*;
 
-/// A key whose part of the ring is the given one, with a hash tag that lies elsewhere.
+/// Finds a key that migrates with the given part of the ring.
 fn key_in(part: u16) -> String {
     let hash = KeyHash { hash_tags: migrating(part), database: 0 };
     let mut keys = (0..).map(|number| format!("{{{number}}}key"));
@@ -29,7 +29,7 @@ impl Bench {
 }
 
 #[test]
-fn keys_move_to_their_hash_tags_and_are_served_before_and_after() {
+fn migrated_keys_are_served_before_and_after_the_move() {
     let mut bench = Bench::new();
     bench.publish_tags(1, HashTags::Off);
     let (key, other) = (key_in(9), key_in(10));
@@ -70,7 +70,7 @@ fn keys_move_to_their_hash_tags_and_are_served_before_and_after() {
 }
 
 #[test]
-fn what_does_not_move_here_is_refused() {
+fn invalid_migration_steps_are_rejected() {
     let mut bench = Bench::new();
     let (key, other) = (key_in(0), key_in(MIGRATED_PARTS - 1));
     let record = |key: &str, hash_tags| {
@@ -82,13 +82,13 @@ fn what_does_not_move_here_is_refused() {
     let put = |record| TagStep::Put(vec![record]);
     bench.publish_tags(4, migrating(0));
     for (ring_epoch, step, says) in [
-        (3, TagStep::Take { from: Point::MIN }, "another ring"),
-        (5, TagStep::Take { from: Point::MIN }, "another ring"),
-        (4, put(record(&key, HashTags::Off)), "not on its way"),
-        (4, put(record(&other, HashTags::On)), "not on its way"),
-        (4, put(record(&key, HashTags::On)), "not on its way"),
+        (3, TagStep::Take { from: Point::MIN }, "different ring"),
+        (5, TagStep::Take { from: Point::MIN }, "different ring"),
+        (4, put(record(&key, HashTags::Off)), "not migrating"),
+        (4, put(record(&other, HashTags::On)), "not migrating"),
+        (4, put(record(&key, HashTags::On)), "not migrating"),
         (4, put(TaggedRecord { content: Bytes::new(), ..record(&key, HashTags::On) }), "short"),
-        (4, TagStep::Remove(vec![record(&other, HashTags::On)]), "not on its way"),
+        (4, TagStep::Remove(vec![record(&other, HashTags::On)]), "not migrating"),
     ] {
         let refused = bench.migrate(ring_epoch, step.clone()).expect_err("refused");
         assert!(refused.into_text().contains(says), "{step:?}");

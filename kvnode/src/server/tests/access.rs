@@ -7,7 +7,7 @@ use super::{config, with_server};
 use crate::Access;
 use crate::config::Config;
 
-/// A server that asks for the password in a file, which holds `secret`.
+/// Configures a server with a password file that contains `secret`.
 fn guarded(token: Option<&str>) -> (Config, TempDir) {
     let dir = TempDir::new().expect("a directory");
     let path = dir.path().join("password");
@@ -18,7 +18,7 @@ fn guarded(token: Option<&str>) -> (Config, TempDir) {
 }
 
 #[test]
-fn a_client_gives_the_password_first() {
+fn a_client_must_authenticate_first() {
     let (config, _dir) = guarded(None);
     with_server(config, async |server| {
         let long = format!("SET k {}", "x".repeat(17 << 10));
@@ -54,7 +54,7 @@ fn a_client_gives_the_password_first() {
 }
 
 #[test]
-fn a_changed_password_counts_from_the_next_login_on() {
+fn a_changed_password_applies_to_new_logins() {
     let (config, dir) = guarded(None);
     let path = dir.path().join("password");
     with_server(config, async |server| {
@@ -73,7 +73,7 @@ fn a_changed_password_counts_from_the_next_login_on() {
 }
 
 #[test]
-fn a_router_shows_its_token_in_place_of_the_password() {
+fn a_router_authenticates_with_its_token() {
     let (config, _dir) = guarded(Some("t0ken"));
     with_server(config, async |server| {
         let hello = &server.hello;

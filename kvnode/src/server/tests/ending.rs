@@ -3,13 +3,13 @@ use std::time::Duration;
 use super::{config, with_server};
 use crate::config::Config;
 
-/// Gets that a connection has sent and the node has not read yet: their answers are long.
+/// Enough pipelined GETs with large replies that the shard has not read them all at the drain.
 const WAITING: usize = 20_000;
 const LEAVING: &str = "Push([Bulk(Some(b\"LEAVING\"))])";
 const BYE: &str = "Push([Bulk(Some(b\"BYE\"))])";
 
 #[test]
-fn a_connection_is_closed_when_nothing_of_it_is_unanswered() {
+fn drain_closes_a_connection_after_its_last_reply() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
         let value = "x".repeat(1 << 10);
@@ -23,7 +23,7 @@ fn a_connection_is_closed_when_nothing_of_it_is_unanswered() {
 }
 
 #[test]
-fn half_a_command_is_waited_for() {
+fn drain_waits_for_a_partial_command() {
     with_server(config(), async |server| {
         let (mut client, mut idle) = (server.connect().await, server.connect().await);
         client.check(&[("SET k v", "+OK")]).await;
@@ -37,7 +37,7 @@ fn half_a_command_is_waited_for() {
 }
 
 #[test]
-fn a_router_is_told_to_go_and_answered_until_it_has_gone() {
+fn a_router_is_notified_and_served_until_it_disconnects() {
     with_server(config(), async |server| {
         let (mut router, mut late) = (server.connect().await, server.connect().await);
         router.check(&[(&server.hello, "+OK ALWAYS")]).await;
@@ -45,7 +45,7 @@ fn a_router_is_told_to_go_and_answered_until_it_has_gone() {
         server.engine.hold();
         router.send(&["SET k v"]).await;
         server.wait_for_commands(3).await;
-        // Half a command, so that it is not closed before it greets.
+        // A partial command keeps this connection open until it sends its handshake.
         late.write(b"*5\r\n").await;
         server.begin_end().await;
         server.engine.let_go();
@@ -53,17 +53,17 @@ fn a_router_is_told_to_go_and_answered_until_it_has_gone() {
         router.check(&[("GET k", "$v"), ("SET k w", "+OK")]).await;
         let words = server.hello.split(' ').map(|word| format!("${}\r\n{word}\r\n", word.len()));
         late.write(words.collect::<String>().as_bytes()).await;
-        late.hears(&["-the server is stopping", "closed"]).await;
+        late.hears(&["-the shard is shutting down", "closed"]).await;
     });
 }
 
 #[test]
-fn a_router_that_does_not_go_hears_that_nothing_more_was_taken() {
+fn a_router_that_stays_connected_receives_bye() {
     let config = Config { drain_wait: Duration::from_millis(200), ..config() };
     with_server(config, async |server| {
         let mut router = server.connect().await;
         router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k v", "+OK")]).await;
-        // The first half of a command is not one that was taken.
+        // A partially received command is not executed.
         router.write(b"*2\r\n$3\r\nDEL\r\n$1\r\n").await;
         server.drain.start();
         router.hears(&[LEAVING, BYE]).await;
@@ -74,7 +74,7 @@ fn a_router_that_does_not_go_hears_that_nothing_more_was_taken() {
 }
 
 #[test]
-fn the_end_of_the_server_finishes_what_was_taken() {
+fn shutdown_finishes_accepted_commands() {
     with_server(config(), async |server| {
         let (mut client, mut held) = (server.connect().await, server.connect().await);
         server.publish(super::frozen("k")).await;
@@ -88,12 +88,12 @@ fn the_end_of_the_server_finishes_what_was_taken() {
         server.drain.start();
         server.engine.let_go();
         client.hears(&["+OK", "+PONG", "closed"]).await;
-        held.hears(&["-TRYAGAIN the server is stopping"]).await;
+        held.hears(&["-TRYAGAIN the shard is shutting down"]).await;
     });
 }
 
 #[test]
-fn a_router_gets_no_error_for_what_waited_for_the_disk() {
+fn a_held_router_command_gets_bye_instead_of_an_error() {
     with_server(Config { pending_bytes_max: 1, ..config() }, async |server| {
         let mut router = server.connect().await;
         router.check(&[(&server.hello, "+OK ALWAYS"), ("SET k u", "+OK")]).await;

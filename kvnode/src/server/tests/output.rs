@@ -11,7 +11,7 @@ fn take(output: &mut Output, released: u64) -> String {
 }
 
 #[test]
-fn replies_wait_for_their_batch_and_those_behind_for_them() {
+fn replies_wait_for_their_batch_and_for_earlier_replies() {
     let mut output = Output::default();
     push(&mut output, 0, 0, "a");
     push(&mut output, 2, 0, "b");
@@ -32,7 +32,7 @@ fn replies_wait_for_their_batch_and_those_behind_for_them() {
 }
 
 #[test]
-fn a_part_may_go_out() {
+fn output_can_be_consumed_partially() {
     let mut output = Output::default();
     push(&mut output, 1, 0, "abc");
     push(&mut output, 2, 0, "def");

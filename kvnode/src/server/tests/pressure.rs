@@ -1,4 +1,4 @@
-//! Clients that send more than they read, or more than is taken.
+//! Backpressure and limits for clients that send too much or read too little.
 
 use std::time::Duration;
 
@@ -8,12 +8,11 @@ use tokio::io::AsyncWriteExt as _;
 use super::{Client, Harness, config, with_server};
 use crate::config::Config;
 
-/// With keys and values of this length, commands and replies are each more than the buffers of a
-/// socket hold.
+/// With these sizes, both the commands and the replies overflow the socket buffers.
 const N_COMMANDS: usize = 20_000;
 const LONG: usize = 1_000;
 
-/// A client, the reply to each of many commands, and these.
+/// Returns a client, the expected reply to each command, and a long encoded pipeline.
 async fn begin(server: &Harness) -> (Client, String, Vec<u8>) {
     let (mut client, key) = (server.connect().await, "x".repeat(LONG));
     client.check(&[(&format!("SET {key} {key}"), "+OK")]).await;
@@ -26,14 +25,14 @@ fn a_client_may_send_everything_before_it_reads() {
     with_server(config(), async |server| {
         let (mut client, reply, commands) = begin(server).await;
         client.write(&commands).await;
-        client.stream.shutdown().await.expect("the end of what is sent");
+        client.stream.shutdown().await.expect("the write half is closed");
         client.hears(&vec![reply; N_COMMANDS]).await;
         client.hears(&["closed"]).await;
     });
 }
 
 #[test]
-fn a_client_that_sends_without_end_and_reads_nothing_is_disconnected() {
+fn a_client_that_keeps_sending_without_reading_is_disconnected() {
     let unread_wait = Duration::from_millis(100);
     let config = Config { ahead_bytes_max: 100_000, unread_wait, ..config() };
     with_server(config, async |server| {
@@ -45,14 +44,14 @@ fn a_client_that_sends_without_end_and_reads_nothing_is_disconnected() {
 }
 
 #[test]
-fn clients_share_their_memory() {
+fn clients_share_one_memory_budget() {
     let config = Config { clients_bytes_max: 12_000_000, ..config() };
     with_server(config, async |server| {
         let (mut greedy, _, commands) = begin(server).await;
         let (mut modest, reply, _) = begin(server).await;
         let few = &commands[..commands.len() / 4];
         modest.write(few).await;
-        // Less than what may be kept for one client, but together it is too much.
+        // Each client stays below its own limit, but together they exceed the shared budget.
         while greedy.stream.write_all(few).await.is_ok() {}
         assert_eq!(server.metrics.disconnected.get(), 1);
         modest.hears(&vec![reply; N_COMMANDS / 4]).await;
@@ -60,7 +59,7 @@ fn clients_share_their_memory() {
 }
 
 #[test]
-fn a_client_that_does_not_read_is_not_read_from() {
+fn a_slow_reader_does_not_block_other_clients() {
     with_server(config(), async |server| {
         let (mut lazy, mut other) = (server.connect().await, server.connect().await);
         let value = "x".repeat(1 << 20);
@@ -72,7 +71,7 @@ fn a_client_that_does_not_read_is_not_read_from() {
 }
 
 #[test]
-fn what_is_too_much_is_refused() {
+fn excess_connections_and_invalid_input_are_rejected() {
     with_server(Config { clients_max: 2, ..config() }, async |server| {
         let (mut client, mut other) = (server.connect().await, server.connect().await);
         client.check(&[("PING", "+PONG")]).await;

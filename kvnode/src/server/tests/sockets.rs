@@ -25,13 +25,13 @@ fn pipelines_are_answered_in_order() {
 }
 
 #[test]
-fn nothing_is_answered_before_it_is_on_disk() {
+fn no_reply_is_sent_before_its_write_is_durable() {
     with_server(config(), async |server| {
         let (mut writer, mut reader) = (server.connect().await, server.connect().await);
         writer.check(&[("SET clean v", "+OK")]).await;
         server.engine.hold();
         writer.send(&["SET k v"]).await;
-        // The write is seen, but nobody is told of it. Who asks for another key is not held up.
+        // Reads of the written key wait for the fsync. Reads of other keys do not.
         reader.send(&["GET clean", "GET k", "GET clean"]).await;
         reader.hears(&["$v"]).await;
         reader.hears_nothing_for(50).await;
@@ -57,12 +57,12 @@ fn a_frozen_key_holds_one_connection_until_it_is_decided() {
         held.send(&["SET k w"]).await;
         other.check(&[("PING", "+PONG")]).await;
         server.publish(without("k")).await;
-        held.hears(&["-MOVED key belongs to another server"]).await;
+        held.hears(&["-MOVED key belongs to another shard"]).await;
     });
 }
 
 #[test]
-fn commands_wait_for_a_disk_that_lags() {
+fn commands_wait_for_a_slow_disk() {
     with_server(config(), async |server| {
         let (mut client, mut other) = (server.connect().await, server.connect().await);
         server.engine.hold();
@@ -81,7 +81,7 @@ fn commands_wait_for_a_disk_that_lags() {
 }
 
 #[test]
-fn a_hold_is_bounded() {
+fn a_held_command_times_out() {
     let config = Config { hold_wait: Duration::from_millis(20), ..config() };
     with_server(config, async |server| {
         let mut client = server.connect().await;
@@ -101,7 +101,7 @@ fn commands_over_all_keys() {
         client.check(&[("RANDOMKEY", "$nil")]).await;
         client.send(&(0..1_500).map(|n| format!("SET k{n} v")).collect::<Vec<_>>()).await;
         client.hears(&["+OK"; 1_500]).await;
-        // Many segments, some of them without a key.
+        // Split the ring into many ranges, some of them empty.
         let mut segments = serving();
         for n in 0..40_u128 {
             let range = ring::RingRange::new(ring::Point(n << 100), ring::Point((n << 100) | 7));
@@ -133,7 +133,7 @@ fn commands_over_all_keys() {
 }
 
 #[test]
-fn http_ends_its_connection_and_nothing_behind_it_is_done() {
+fn an_http_request_closes_the_connection_before_its_body_runs() {
     with_server(config(), async |server| {
         for (method, replies) in [("POST", &["-", "closed"][..]), ("PUT", &["-", "-", "closed"])] {
             let mut browser = server.connect().await;
@@ -145,7 +145,7 @@ fn http_ends_its_connection_and_nothing_behind_it_is_done() {
 }
 
 #[test]
-fn connections_and_the_server_tell_about_themselves() {
+fn connection_and_server_commands() {
     with_server(config(), async |server| {
         let exchange = [
             ("CLIENT GETNAME", "$nil"),
@@ -159,7 +159,7 @@ fn connections_and_the_server_tell_about_themselves() {
             ("SELECT 16", "-DB index is out of range"),
             ("RESET", "+RESET"),
             ("GET none", "$nil"),
-            // Nothing of a transaction is done.
+            // An aborted transaction applies nothing.
             ("MULTI", "+OK"),
             ("SET k v", "+QUEUED"),
             ("PING", "+QUEUED"),
@@ -176,7 +176,7 @@ fn connections_and_the_server_tell_about_themselves() {
 }
 
 #[test]
-fn a_watch_is_answered_by_a_change() {
+fn watch_replies_when_the_view_changes() {
     with_server(config(), async |server| {
         let mut client = server.connect().await;
         let view = |value: Value| -> shard_api::NodeView {
@@ -190,7 +190,7 @@ fn a_watch_is_answered_by_a_change() {
         server.publish(without("k")).await;
         let mut second = view(client.receive().await.expect("a view"));
         while second.view == first.view {
-            // A heartbeat, if this machine was slow.
+            // A slow machine may see a heartbeat first.
             second = view(client.ask(&watch).await);
         }
         assert_eq!(second.view, first.view + 1);
@@ -199,7 +199,7 @@ fn a_watch_is_answered_by_a_change() {
 }
 
 #[test]
-fn commands_run_although_their_client_has_closed_without_reading() {
+fn commands_run_after_their_client_closes_without_reading() {
     with_server(config(), async |server| {
         server.publish(frozen("held")).await;
         let mut leaving = server.connect().await;
@@ -219,7 +219,7 @@ fn commands_run_although_their_client_has_closed_without_reading() {
 }
 
 #[test]
-fn a_step_of_a_rename_is_answered_after_its_fsync_whatever_the_durability() {
+fn a_rename_step_replies_after_fsync_in_any_durability_mode() {
     let store = store::StoreConfig::small(store::Durability::EverySec);
     with_server(Config { store, ..config() }, async |server| {
         let mut client = server.connect().await;

@@ -1,7 +1,7 @@
 use super::Bench;
 
 #[test]
-fn the_widest_number_without_a_sign_has_63_bits() {
+fn unsigned_fields_have_at_most_63_bits() {
     let mut bench = Bench::at(1_000_000);
     assert_eq!(bench.ask("BITFIELD k GET u63 0"), "[0]");
     for kind in ["u64", "i65", "i0", "x8"] {

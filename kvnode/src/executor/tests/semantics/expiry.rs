@@ -25,7 +25,7 @@ scripts! {
         +100
         EXISTS k -> 0
     "#
-    nothing_is_left_of_an_expired_key r#"
+    an_expired_key_behaves_as_missing r#"
         MSET a 1 b 2 c 3 d 4 e 5 f 6 g 7 -> OK
         PEXPIRE a 10 -> 1
         PEXPIRE b 10 -> 1

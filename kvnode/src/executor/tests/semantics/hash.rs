@@ -26,7 +26,7 @@ scripts! {
         HSET h a -> ERR wrong number of arguments for 'hset' command
         HSET h a 1 b -> ERR wrong number of arguments for 'hset' command
     "#
-    fields_are_counted_up r#"
+    fields_are_incremented r#"
         HINCRBY h n 5 -> 5
         HINCRBY h n -7 -> -2
         HINCRBYFLOAT h n 0.5 -> "-1.5"
@@ -36,7 +36,7 @@ scripts! {
         HINCRBYFLOAT h t x -> ERR value is not a valid float
         HINCRBY h n x -> ERR value is not an integer or out of range
     "#
-    a_hash_is_no_string_but_a_key r#"
+    a_hash_accepts_key_commands_but_not_string_commands r#"
         HSET h a 1 -> 1
         GET h -> WRONGTYPE Operation against a key holding the wrong kind of value
         INCR h -> WRONGTYPE Operation against a key holding the wrong kind of value
@@ -67,12 +67,12 @@ fn a_hash_is_bounded() {
     let mut bench = Bench::at(1_000_000);
     bench.limits().max_value_bytes = 30;
     assert_eq!(bench.ask("HSET h a 0123456789"), "1");
-    assert!(bench.ask("HSET h b 0123456789").starts_with("ERR a hash takes 30 bytes at most"));
+    assert!(bench.ask("HSET h b 0123456789").starts_with("ERR hash is over the limit of 30 bytes"));
     assert_eq!(bench.ask("HLEN h"), "1");
 }
 
 #[test]
-fn many_fields_in_one_command_are_looked_up() {
+fn commands_with_many_fields() {
     let mut bench = Bench::at(1_000_000);
     let pairs: String = (0..100).map(|n| format!(" f{} {n}", n % 40)).collect();
     assert_eq!(bench.ask(&format!("HSET h{pairs}")), "40");
@@ -85,7 +85,7 @@ fn many_fields_in_one_command_are_looked_up() {
 }
 
 #[test]
-fn all_of_a_hash_is_a_map() {
+fn hgetall_replies_with_a_map() {
     let mut bench = Bench::at(1_000_000);
     bench.ask("HSET h a 1 b 2");
     let reply = bench.reply("HGETALL h");
@@ -95,8 +95,8 @@ fn all_of_a_hash_is_a_map() {
 }
 
 #[test]
-fn a_damaged_hash_is_told_and_not_changed() {
-    // The head of a record that is a hash, and one field that is not whole.
+fn a_damaged_hash_returns_an_error() {
+    // Each record has a valid hash header, followed by a truncated field.
     for record in [
         &b"\x01\x04\0\0\0\0\0\0\0\x01\0\0\0\x01a"[..],
         b"\x01\x04\0\0\0\0\0\0\0\x01\0\0\0\x01a\0\0\0\x02b",

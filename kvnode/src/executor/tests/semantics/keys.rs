@@ -4,7 +4,7 @@ use resp::redis::Reply;
 use super::Bench;
 
 scripts! {
-    keys_of_one_tag_are_changed_as_one r#"
+    multi_key_commands_work_within_a_hash_tag r#"
         MSETNX {u}a 1 {u}b 2 -> 1
         MSETNX {u}b 3 {u}c 4 -> 0
         EXISTS {u}c -> 0
@@ -21,7 +21,7 @@ scripts! {
         COPY {u}x {u}b REPLACE -> 0
         COPY {u}b {u}b -> ERR source and destination objects are the same
     "#
-    databases_have_keys_of_their_own r#"
+    databases_are_separate r#"
         SET k zero -> OK
         SELECT 1 -> OK
         GET k -> (nil)
@@ -40,7 +40,7 @@ scripts! {
         SELECT 0 -> OK
         GET k -> "zero"
     "#
-    about_keys r#"
+    key_introspection r#"
         MSET number 12 short abc -> OK
         HSET hash f v -> 1
         OBJECT ENCODING number -> "int"
@@ -55,7 +55,7 @@ scripts! {
 }
 
 #[test]
-fn keys_that_may_live_apart_are_not() {
+fn keys_in_different_slots_are_rejected() {
     let mut bench = Bench::at(1_000_000);
     for line in ["RENAME a b", "MSETNX a 1 {a}b 2 b 3", "BITOP OR a b", "LCS a b"] {
         assert!(bench.ask(line).starts_with("CROSSSLOT "), "{line}");
@@ -63,7 +63,7 @@ fn keys_that_may_live_apart_are_not() {
 }
 
 #[test]
-fn a_dump_is_restored_whole() {
+fn dump_and_restore_round_trip() {
     let mut bench = Bench::at(1_000_000);
     bench.ask("SET string v");
     bench.ask("HSET hash f v g w");
@@ -80,12 +80,12 @@ fn a_dump_is_restored_whole() {
         assert_eq!(bench.ask("PTTL copy"), "5000");
         assert!(bench.ask_command(&restore(&[])).starts_with("BUSYKEY"));
         assert_eq!(bench.ask_command(&restore(&["REPLACE", "ABSTTL"])), "OK");
-        assert_eq!(bench.ask("EXISTS copy"), "0", "its time has passed");
+        assert_eq!(bench.ask("EXISTS copy"), "0", "the expiry is in the past");
     }
 }
 
 #[test]
-fn a_dump_is_at_most_a_little_longer_than_its_value() {
+fn dump_overhead_is_bounded() {
     let mut bench = Bench::at(1_000);
     let fields: String = (0..500).map(|n| format!(" {n:03} v")).collect();
     bench.ask(&format!("HSET many{fields}"));

@@ -1,4 +1,4 @@
-//! Random commands against a second, simpler implementation of what they mean.
+//! Compares random command sequences against a simple reference model.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +26,7 @@ fn line() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Value and deadline by key; what is due is taken out by the passing of time.
+/// Maps keys to values and expiry times. Expired entries are removed before each command.
 #[derive(Default)]
 struct Model {
     now_ms: i64,
@@ -34,7 +34,7 @@ struct Model {
 }
 
 impl Model {
-    /// As [`show`] has it.
+    /// Runs a command and formats its reply like [`show`].
     fn run(&mut self, words: &[&str]) -> String {
         let now_ms = self.now_ms;
         self.entries.retain(|_, (_, due)| due.is_none_or(|due| due > now_ms));
@@ -100,7 +100,7 @@ impl Model {
         }
     }
 
-    /// Tells the length of the value.
+    /// Stores a value and returns its length.
     fn put(&mut self, key: &str, value: Vec<u8>, due: Option<i64>) -> String {
         let length = value.len().to_string();
         self.entries.insert(key.to_owned(), (value, due));
@@ -112,7 +112,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn commands_mean_what_the_model_says(lines in proptest::collection::vec(line(), 1..100)) {
+    fn commands_match_the_model(lines in proptest::collection::vec(line(), 1..100)) {
         let (mut bench, mut model) = (Bench::at(0), Model::default());
         for line in &lines {
             let words: Vec<_> = line.split_whitespace().collect();

@@ -5,7 +5,7 @@ fn values_and_replies_are_bounded() {
     let mut bench = Bench::at(0);
     (bench.limits().max_value_bytes, bench.limits().max_reply_bytes) = (4, 8);
     let over = "ERR value of 5 bytes is over the limit of 4 bytes (max value size); \
-                store it in pieces or raise the limit";
+                split it or raise the limit";
     let grown = "ERR string exceeds maximum allowed size (proto-max-bulk-len): 4 bytes";
     let script = format!(
         r#"
@@ -22,7 +22,7 @@ fn values_and_replies_are_bounded() {
             SETRANGE k 9223372036854775807 x -> {grown}
             SETRANGE k 3 x -> 4
             MGET k k -> ["123x", "123x"]
-            MGET k k k -> ERR reply is over the limit of 8 bytes; ask for fewer keys
+            MGET k k k -> ERR reply is over the limit of 8 bytes; request fewer keys
             EXISTS a n -> 0
         "#
     );

@@ -27,6 +27,6 @@ const SCRIPT: &str = r#"
 
 #[test]
 fn compare_and_set() {
-    // Versions count from 1 then.
+    // With the clock at 0, versions start at 1.
     check(&mut Bench::at(0), SCRIPT);
 }
