@@ -1,5 +1,6 @@
-//! Shell. The tables of an engine at one moment, as files: read piece by piece here, and written
-//! elsewhere as the directory of another engine. Tables never change once written.
+//! Shell. Checkpoints: a point-in-time copy of the engine's files, which is read in chunks on one
+//! replica and written to a new engine directory on another. This relies on SST files being
+//! immutable.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write as _};
@@ -18,28 +19,28 @@ use crate::durable_file::sync_dir;
 
 const PIECE_BYTES: u64 = 1 << 20;
 
-/// The next bytes of a file.
+/// A chunk of one file of a checkpoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Piece {
-    /// Within the engine's directory.
+    /// The path of the file, relative to the engine's directory.
     pub path: String,
-    /// The next bytes of that file.
+    /// The bytes that follow the file's previous chunk.
     pub bytes: Bytes,
 }
 
-/// What is still to be read. No compaction removes a table that is here.
+/// Reads a checkpoint in chunks. Its unread SSTs are pinned, so compaction cannot delete them.
 pub struct Checkpoint {
-    /// Of all tables, read or not.
+    /// The total size of its SSTs in bytes, including those already read.
     pub n_bytes: u64,
-    /// The lists of tables, which do change on disk.
+    /// Manifests and `current` files. They are read up front because they change on disk.
     lists: Vec<Piece>,
     tables: Vec<(String, lsm_tree::Table)>,
-    /// The last of them, and the checksum of what was read of it.
+    /// The open file of the last entry in `tables`, and its running checksum.
     reading: Option<(File, ChecksummedWriter<io::Sink>)>,
 }
 
 impl Checkpoint {
-    /// Nobody may be writing tables.
+    /// The caller must ensure that no flush or compaction is running.
     pub(crate) fn of<'a>(trees: impl Iterator<Item = (Table, &'a Tree)>) -> io::Result<Self> {
         let (mut lists, mut tables) = (Vec::new(), Vec::new());
         for (table, tree) in trees {
@@ -55,7 +56,8 @@ impl Checkpoint {
         Ok(Self { n_bytes, lists, tables, reading: None })
     }
 
-    /// `None` after the last one. A damaged table is an error, so that damage does not spread.
+    /// Returns the next chunk, or `None` at the end. Fails if an SST is unreadable or corrupt, so
+    /// that corruption does not spread to other replicas.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, StoreError> {
         while let Some((path, table)) = self.tables.last() {
             let bytes = read_on(table, &mut self.reading).map_err(|error| {
@@ -70,7 +72,7 @@ impl Checkpoint {
     }
 }
 
-/// The next bytes of a table; none at its end.
+/// Reads the next chunk of an SST. At the end, verifies the checksum and returns no bytes.
 fn read_on(
     table: &lsm_tree::Table,
     reading: &mut Option<(File, ChecksummedWriter<io::Sink>)>,
@@ -84,12 +86,12 @@ fn read_on(
         sum.write_all(&bytes)?;
         *reading = Some((file, sum));
     } else if sum.checksum() != table.checksum() {
-        return Err(io::Error::other("it is not as it was written"));
+        return Err(io::Error::other("checksum mismatch"));
     }
     Ok(bytes)
 }
 
-/// Where the pieces of a checkpoint go. Removed when it is dropped.
+/// A temporary directory that receives a checkpoint. Dropping it deletes the directory.
 pub struct Staging {
     dir: PathBuf,
     writing: Option<(String, File)>,
@@ -104,8 +106,8 @@ impl Staging {
         Ok(Self { dir, writing: None })
     }
 
-    /// Takes the next piece. Each file is synced before the next one, so that the fsync of a
-    /// commit on this disk never waits for more than that.
+    /// Appends a chunk to its file. Each file is synced before the next one is created, so the
+    /// fsync of a commit on the same disk waits for at most one file.
     pub fn add(&mut self, piece: Piece) -> io::Result<()> {
         if let Some((_, file)) = self.writing.take_if(|(path, _)| *path != piece.path) {
             file.sync_all()?;
@@ -113,14 +115,14 @@ impl Staging {
         let mut file = match self.writing.take() {
             Some((_, file)) => file,
             None if is_of_a_tree(&piece.path) => File::create_new(self.dir.join(&piece.path))?,
-            None => return Err(io::Error::other("a file that no store has")),
+            None => return Err(io::Error::other("unexpected file name in checkpoint")),
         };
         file.write_all(&piece.bytes)?;
         self.writing = Some((piece.path, file));
         Ok(())
     }
 
-    /// Checks that no file is missing or cut short, and brings all to disk.
+    /// Checks that no file is missing or truncated, and syncs all files and directories.
     pub fn finish(&mut self) -> io::Result<()> {
         self.writing.take().map_or(Ok(()), |(_, file)| file.sync_all())?;
         require_tables(&self.dir, &Table::ALL).map_err(io::Error::other)?;
@@ -132,7 +134,7 @@ impl Staging {
         sync_dir(&self.dir)
     }
 
-    /// Keeps it, under this name.
+    /// Renames the directory to `path`, so that it is not deleted on drop.
     pub fn keep_as(self, path: &Path) -> io::Result<()> {
         fs::rename(&self.dir, path)
     }
@@ -140,12 +142,12 @@ impl Staging {
 
 impl Drop for Staging {
     fn drop(&mut self) {
-        // What is left goes at the next start.
+        // Leftovers are deleted at the next startup.
         let _ = fs::remove_dir_all(&self.dir);
     }
 }
 
-/// Paths come from another process.
+/// Validates a path received from another process.
 fn is_of_a_tree(path: &str) -> bool {
     let Some((tree, name)) = path.split_once('/') else { return false };
     let number = match name.split_once('/') {
@@ -161,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_files_of_whole_trees_are_taken() {
+    fn staging_rejects_unexpected_paths_and_incomplete_trees() {
         let dir = tempfile::tempdir().unwrap();
         let mut staging = Staging::new(dir.path().join("new")).unwrap();
         let mut add = |path: &str| staging.add(Piece { path: path.into(), bytes: "x".into() });

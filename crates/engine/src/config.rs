@@ -1,36 +1,36 @@
-//! Pure. How a store works.
+//! Pure. Configuration of the store and its engine.
 
 use std::time::Duration;
 
-/// When a write may be answered.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Durability {
-    /// After its fsync.
+    /// After the write has been fsynced.
     Always,
-    /// After it was handed to the operating system, which is asked to sync each second.
+    /// After the write has reached the page cache. The WAL is fsynced once per second.
     EverySec,
 }
 
-/// How a store works.
+/// Durability mode and resource limits of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreConfig {
-    /// When a write may be answered.
+    /// When a write is acknowledged.
     pub durability: Durability,
-    /// Upper bound of the caches of rows and of blocks, half for each; taken as tables are read.
+    /// Combined limit of the row cache and the block cache, which get half each and fill on demand.
     pub cache_bytes: u64,
-    /// Size of the buffer of newest records; up to about five exist under a heavy load.
+    /// Size at which a memtable is flushed. Up to about five memtables exist under heavy load.
     pub memtable_bytes: u64,
-    /// How much journal may lie on disk, about.
+    /// Approximate limit on the total size of the WAL files.
     pub journal_bytes: u64,
-    /// Disk space that is reserved for whatever frees space. Where no more than it is left, and
-    /// what the engine's own work may need, writes that grow the store are to be refused.
+    /// Disk space reserved for operations that free space. Writes that grow the store are refused
+    /// once the free space falls below this plus the headroom for flushes and compactions.
     pub disk_reserve_bytes: u64,
-    /// How often the tables are checked for space that deleted and overwritten records take.
+    /// How often to estimate the space that deleted and overwritten records occupy in SSTs.
     pub garbage_interval: Duration,
 }
 
 impl StoreConfig {
-    /// Sizes with which five servers fit on a laptop beside other work.
+    /// Returns a configuration small enough to run five shards on a laptop.
     #[must_use]
     pub const fn small(durability: Durability) -> Self {
         Self {

@@ -1,9 +1,11 @@
-//! Shell. The engine on disk: journals, memtables, and sorted tables.
+//! Shell. The on-disk engine: a write-ahead log (WAL), memtables, and sorted tables (SSTs).
 //!
-//! A commit goes to the newest journal, then into its memtable. Where that is full the next one
-//! begins, and a thread writes it out as tables, after which its journal goes; another thread
-//! compacts tables. A commit waits for them only where they are far behind. Lock order: `log`,
-//! `last_sync`, `work`, `memtables`.
+//! A commit is appended to the newest WAL file and then applied to that file's memtable. When the
+//! memtable is full, a new memtable and WAL file replace it. A background thread flushes the full
+//! memtable to SSTs and deletes its WAL file; a second thread compacts SSTs. Commits stall only if
+//! these threads fall far behind.
+//!
+//! Locks are taken in this order: WAL, last sync, background work, memtables.
 
 mod collector;
 mod compaction;
@@ -37,7 +39,7 @@ use crate::durable_file::sync_dir;
 use crate::{OnFailure, OpenError, StoreConfig, StoreError};
 pub use copied::Logged;
 
-/// How many full memtables may wait to be written out before commits wait for them.
+/// Commits stall when this many full memtables are waiting to be flushed.
 const MAX_FULL: usize = 4;
 const LOCK_FILE: &str = "LOCK";
 
@@ -52,47 +54,47 @@ pub struct DiskEngine {
 pub(super) struct Shared {
     dir: PathBuf,
     config: StoreConfig,
-    /// Locked by whoever commits.
+    /// Held for the duration of a commit.
     log: Mutex<Log>,
     last_sync: Mutex<LastSync>,
-    /// Journals from this one on stay, whatever tables hold.
+    /// WAL files from this number on are retained even after they have been flushed.
     kept_journals: AtomicU64,
-    /// Held while journals are removed.
+    /// Serializes the deletion of WAL files.
     removing: Mutex<()>,
     memtables: RwLock<Memtables>,
     tables: Tables,
     reserve: Reserve,
     work: Mutex<Work>,
-    /// Something changed that a thread or a commit may wait for.
+    /// Wakes background threads and stalled commits after a state change.
     changed: Condvar,
     read_failures: ReadFailures,
 }
 
 struct Memtables {
     active: Arc<Memtable>,
-    /// Full ones, from the newest to the oldest.
+    /// Immutable memtables waiting to be flushed, newest first.
     full: VecDeque<Arc<Memtable>>,
 }
 
 #[derive(Debug, Default)]
 struct Work {
-    /// Why nothing is committed from now on, and threads end.
+    /// Why the engine stopped. Once this is set, commits fail and background threads exit.
     stopped: Option<String>,
-    /// Tables were written since the compactor looked.
+    /// SSTs have changed since the compactor last ran.
     is_uncompacted: bool,
-    /// The volume is full: what was deleted or overwritten is to leave it.
+    /// The volume is full, so the space of deleted and overwritten records must be reclaimed.
     is_full: bool,
-    /// When deletions were last brought to the tables for that.
+    /// When deletions were last flushed early to reclaim space.
     flushed_at: Option<Instant>,
     /// When commits last filled a memtable.
     filled_at: Option<Instant>,
-    /// New tables cannot even be merged with each other.
+    /// A read error prevents even compaction within level 0.
     is_unmerged: bool,
 }
 
 impl DiskEngine {
-    /// Opens or creates the engine's files in a directory of their own. A thread that fails tells
-    /// it at once, also while the engine is closed.
+    /// Opens or creates the engine in a dedicated directory. A background thread that fails calls
+    /// `on_failure` immediately, even while the engine is being closed.
     pub fn open(
         dir: &Path,
         config: StoreConfig,
@@ -109,12 +111,12 @@ impl DiskEngine {
         Ok(self)
     }
 
-    /// Nothing is written out or compacted.
+    /// Opens the engine without flushing or compaction.
     pub(super) fn without_threads(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
         Self::recovered(dir, config, recover)
     }
 
-    /// `recover` is given what tables hold, and what was on disk once.
+    /// `recover` receives the last flushed position and the last position known to be synced.
     fn recovered(
         dir: &Path,
         config: StoreConfig,
@@ -123,7 +125,7 @@ impl DiskEngine {
         let io_error = |error| OpenError::from_io(dir, error);
         std::fs::create_dir_all(dir).map_err(io_error)?;
         let lock = lock_dir(dir)?;
-        // First, as all that follows may need what it gives up.
+        // Opened first, because the following steps may need the space that it releases.
         let reserve = Reserve::open(dir, config.disk_reserve_bytes).map_err(io_error)?;
         let tables = Tables::open(dir, config)?;
         let last_sync = LastSync::open(dir).map_err(io_error)?;
@@ -172,13 +174,14 @@ impl DiskEngine {
 
 impl Drop for DiskEngine {
     fn drop(&mut self) {
-        // Nobody is left to be told; what was acknowledged as synced is on disk already.
+        // No caller is left to receive an error. Commits acknowledged as synced are already
+        // durable.
         if let Err(error) = self.sync() {
-            tracing::warn!(%error, "the store was not synced at its end");
+            tracing::warn!(%error, "cannot sync the store while closing it");
         }
-        self.shared.tell(|work| work.stopped = Some("it was closed".to_owned()));
+        self.shared.tell(|work| work.stopped = Some("the engine is closed".to_owned()));
         for thread in self.threads.drain(..) {
-            // A panic there has been told.
+            // The panic hook has already reported any panic.
             let _ = thread.join();
         }
     }
@@ -196,7 +199,7 @@ impl Engine for DiskEngine {
     }
 
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
-        // Memtables first: one that is written out meanwhile is then seen twice, not missed.
+        // Memtables first, so that one flushed concurrently is seen twice instead of missed.
         let memtables: Vec<_> = self.shared.memtables.read().newest_first().cloned().collect();
         let tables = self.shared.tables.scan(table, from, to);
         let (from, to) = (from.map(Key::new), to.map(Key::new));
@@ -239,8 +242,8 @@ impl Engine for DiskEngine {
         memtables.full.len() < MAX_FULL || !self.shared.is_full(&memtables.active)
     }
 
-    /// Memtables that are still to be written out, and the tables that a compaction of all new ones
-    /// writes: them, and about as many that overlap them.
+    /// Allows for flushing all memtables and then compacting level 0, which rewrites its SSTs and
+    /// about as many overlapping ones.
     fn work_bytes(&self) -> u64 {
         let memtable_bytes = self.shared.config.memtable_bytes;
         let n_memtables = MAX_FULL as u64 + 1;
@@ -276,20 +279,20 @@ impl Memtables {
 }
 
 impl Shared {
-    /// Whether the next commit needs another memtable, or another journal.
+    /// Whether the memtable or its WAL file has reached its size limit.
     fn is_full(&self, memtable: &Memtable) -> bool {
         let journal_bytes = memtable.journal_bytes.load(Ordering::Relaxed);
         memtable.n_bytes() >= self.config.memtable_bytes
             || journal_bytes >= self.config.journal_bytes / (MAX_FULL as u64 + 1)
     }
 
-    /// Whether full memtables wait for another that is written out.
+    /// Whether flushes are falling behind.
     fn is_late(&self) -> bool {
         self.memtables.read().full.len() > 1
     }
 
-    /// The memtable for the next commit; a new one with its journal where the last one is full.
-    /// Then it waits while so many others are to be written out.
+    /// Returns the memtable for the next commit, rotating the memtable and WAL if either is full.
+    /// Rotation stalls while `max_full` memtables are waiting to be flushed.
     fn memtable_with_room(
         &self,
         log: &mut Log,
@@ -304,7 +307,7 @@ impl Shared {
             work.stopped.is_none() && self.memtables.read().full.len() >= max_full
         };
         if has_no_room(&mut self.work.lock()) {
-            // While this waits, perhaps for long, nobody else can.
+            // The stall may be long, and no other thread can sync the WAL until it ends.
             log.sync_changes()?;
             self.note_sync(log)?;
         }
@@ -316,7 +319,7 @@ impl Shared {
         self.begin_memtable(log)
     }
 
-    /// A new memtable with its journal; the one before is to be written out.
+    /// Starts a new memtable and WAL file, and queues the previous memtable for flushing.
     fn begin_memtable(&self, log: &mut Log) -> Result<Arc<Memtable>, StoreError> {
         let next = Arc::new(Memtable::new(self.reserve.write(|| log.begin_next())?));
         let mut memtables = self.memtables.write();
@@ -328,46 +331,47 @@ impl Shared {
         Ok(next)
     }
 
-    /// Leaves word of what is on disk.
+    /// Records the WAL's synced position in the `SYNCED` file.
     fn note_sync(&self, log: &Log) -> Result<(), StoreError> {
         Ok(self.last_sync.lock().note(log.synced_up_to())?)
     }
 
-    /// Whoever waits looks again after this change.
+    /// Updates the background state and wakes all waiters.
     fn tell(&self, change: impl FnOnce(&mut Work)) {
         change(&mut self.work.lock());
         self.changed.notify_all();
     }
 
-    /// Nothing is committed from now on, and nobody waits any more; what others are told.
+    /// Stops the engine and wakes all waiters. Returns the error that later commits will get.
     pub(super) fn fail(&self, error: &StoreError) -> StoreError {
         let free = match self.reserve.available_bytes() {
             Ok(n_bytes) => format!("; the volume has {n_bytes} bytes free"),
             Err(_) => String::new(),
         };
-        let text = format!("a write in the background failed: {error}{free}");
+        let text = format!("a background write failed: {error}{free}");
         self.tell(|work| work.stopped = Some(text.clone()));
         StoreError::Stopped(text)
     }
 
-    /// The thread that writes out full memtables.
     fn write_out(&self) -> Result<(), StoreError> {
         while let Some(oldest) = self.next_full() {
-            // Else a loss of power could leave tables ahead of what is left of the journal.
-            // Not by the log, which a commit that waits for this thread has locked.
+            // Without this sync, a power loss could leave the SSTs ahead of the WAL. The file is
+            // opened directly because a commit that is waiting for this thread may hold the WAL
+            // lock.
             File::options().write(true).open(path_of(&self.dir, oldest.journal))?.sync_data()?;
             let written = self.tables.write_out(&oldest, self.is_late());
             if self.unless_no_space(written)?.is_none() {
                 continue;
             }
             let removed = self.remove_journals(oldest.journal + 1)?;
-            // Freed here, where nobody waits for it.
+            // Free the memtable on this thread and outside the lock, where it delays no request.
             let mut memtables = self.memtables.write();
             let written = memtables.full.pop_back();
             drop(memtables);
             self.tell(|work| work.is_uncompacted = true);
             drop((oldest, written));
-            // Else whoever closes one last, perhaps a commit, would wait until its blocks are free.
+            // Truncate now, or the last thread to close the file, possibly a committer, would have
+            // to wait for its blocks to be freed.
             for journal in removed {
                 journal.set_len(0)?;
             }
@@ -375,7 +379,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Removes the journals before this one, save for those that are kept. They are still open.
+    /// Unlinks the WAL files before number `end`, except retained ones, and returns open handles.
     fn remove_journals(&self, end: u64) -> io::Result<Vec<File>> {
         let _removing = self.removing.lock();
         let end = self.kept_journals.load(Ordering::Relaxed).min(end);
@@ -386,13 +390,13 @@ impl Shared {
             std::fs::remove_file(path)?;
         }
         if !removed.is_empty() {
-            // If one came back without later ones, its old values would count as the newest.
+            // If a crash restored an old file without the later ones, stale values would win.
             sync_dir(&self.dir)?;
         }
         Ok(removed)
     }
 
-    /// Waits for a full memtable; `None` when it is time to end.
+    /// Waits until a memtable can be flushed. Returns `None` once the engine has stopped.
     fn next_full(&self) -> Option<Arc<Memtable>> {
         let mut work = self.work.lock();
         loop {
@@ -413,7 +417,7 @@ fn last_in_tables(dir: &Path, tables: &Tables) -> Result<Position, OpenError> {
     let found = found.map_err(|error| OpenError::damaged(dir, error.to_string()))?;
     let position = found.map(|found| found[..].try_into().map(Position::decode)).transpose();
     position
-        .map_err(|_| OpenError::damaged(dir, "its last commit has an impossible length"))
+        .map_err(|_| OpenError::damaged(dir, "the flushed position has an invalid length"))
         .map(Option::unwrap_or_default)
 }
 

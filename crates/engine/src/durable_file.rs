@@ -1,4 +1,4 @@
-//! Shell. Changes of files and directories that a loss of power leaves whole or undone.
+//! Shell. File operations that are atomic and durable across a power loss.
 
 use std::fs::{self, File};
 use std::io::{self, Write as _};
@@ -16,12 +16,12 @@ pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     sync_dir(parent.unwrap_or(Path::new(".")))
 }
 
-/// What names there are in a directory is on disk after this.
+/// Fsyncs a directory, which makes the creation, renaming and removal of its entries durable.
 pub fn sync_dir(dir: &Path) -> io::Result<()> {
     File::open(dir)?.sync_all()
 }
 
-/// What came of reading or removing a file; `None` where there was none.
+/// Converts the `NotFound` error of a file operation into `None`.
 pub fn if_there<T>(done: io::Result<T>) -> io::Result<Option<T>> {
     match done {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),

@@ -1,19 +1,19 @@
-//! Shell. What can go wrong with storage, and the one place that ends the process over it.
+//! Shell. Storage errors, and the function that exits the process after a fatal one.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// What to do when committing or syncing failed in the background.
+/// Callback for a commit, sync, flush or compaction that failed in the background.
 pub type OnFailure = Arc<dyn Fn(&StoreError) + Send + Sync>;
 
-/// Why storage could not be opened. Each text names the remedy.
+/// Why a store could not be opened. Each message suggests a remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The directory holds something else.
+    /// The directory is neither empty nor a ringkv store.
     #[error(
         "{} is not a ringkv store ({found}); nothing was changed in it; choose an empty directory \
-         or the data directory of this server",
+         or the data directory of this shard",
         path.display()
     )]
     Foreign {
@@ -22,10 +22,10 @@ pub enum OpenError {
         /// What was found instead.
         found: String,
     },
-    /// The store was written by a later version.
+    /// The store was written by a newer release.
     #[error(
-        "{} has storage format {found}, this program reads up to {supported}; use the version of \
-         ringkv that wrote it, or a later one",
+        "{} has storage format {found}, but the newest supported is {supported}; use the \
+         version of ringkv that wrote it, or a later one",
         path.display()
     )]
     Newer {
@@ -36,16 +36,16 @@ pub enum OpenError {
         /// The newest format that this version reads.
         supported: u32,
     },
-    /// It is one of several copies.
+    /// The store of a replicated shard was opened as an unreplicated one.
     #[error(
-        "{} is one of several copies of a server, and cannot go on alone; start it as one of them",
+        "{} belongs to a replicated shard and cannot run standalone; start it as a replica",
         .0.display()
     )]
     Copied(PathBuf),
-    /// It is not the copy that belongs there.
+    /// The directory does not hold the expected replica.
     #[error(
-        "{} holds {found}; nothing was changed in it; put the right directory there, or move it \
-         away, and the other copies fill a new one",
+        "{} holds {found}; nothing was changed in it; restore the correct directory, or move this \
+         one away so that the replica is rebuilt from a snapshot",
         path.display()
     )]
     Misplaced {
@@ -54,13 +54,13 @@ pub enum OpenError {
         /// What was found instead.
         found: String,
     },
-    /// Another process has it open.
-    #[error("{} is in use by another process; stop that one first", .0.display())]
+    /// Another process holds the lock on the directory.
+    #[error("{} is in use by another process; stop that process first", .0.display())]
     Locked(PathBuf),
-    /// The store is damaged: a file, or the directory where one is missing.
+    /// A file of the store is corrupt or missing.
     #[error(
-        "{} is damaged: {detail}; check the disk, then restore this server's whole data directory \
-         from a copy, or declare its data lost and start it with an empty directory",
+        "{} is damaged: {detail}; check the disk, then restore this shard's whole data directory \
+         from a backup, or declare its data lost and start it with an empty directory",
         path.display()
     )]
     Corrupt {
@@ -69,23 +69,23 @@ pub enum OpenError {
         /// What is wrong with it.
         detail: String,
     },
-    /// The operating system failed.
+    /// An I/O operation failed.
     #[error("{}", describe(path, source))]
     Io {
         /// The file or directory.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl OpenError {
-    /// An I/O error at this path.
+    /// Creates an error for failed I/O on `path`.
     pub fn from_io(path: impl Into<PathBuf>, source: io::Error) -> Self {
         Self::Io { path: path.into(), source }
     }
 
-    /// Corruption at this path.
+    /// Creates an error for corruption in `path`.
     pub fn damaged(path: impl Into<PathBuf>, detail: impl Into<String>) -> Self {
         Self::Corrupt { path: path.into(), detail: detail.into() }
     }
@@ -95,7 +95,7 @@ fn describe(path: &Path, source: &io::Error) -> String {
     let path = path.display();
     match source.kind() {
         io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => format!(
-            "no permission to use {path}: {source}; give the user that runs the server read and \
+            "no permission to use {path}: {source}; give the user that runs ringkv read and \
              write access to it, or choose another directory"
         ),
         _ if is_no_space(source) => {
@@ -108,13 +108,13 @@ fn describe(path: &Path, source: &io::Error) -> String {
 /// Why an operation on an open store failed.
 #[derive(Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The operating system failed a write or an fsync.
+    /// A write or an fsync failed.
     #[error("storage failed: {0}")]
     Io(#[from] io::Error),
-    /// Bytes on disk are not what was written.
+    /// Stored data is corrupt.
     #[error("stored data is damaged: {0}")]
     Corrupt(String),
-    /// A part of a file could not be read, or is not what was written. The rest may well be.
+    /// Part of a file is unreadable or corrupt. Other reads may still succeed.
     #[error("{} cannot be read: {detail}", path.display())]
     Unreadable {
         /// The file or directory.
@@ -128,8 +128,8 @@ pub enum StoreError {
 }
 
 impl StoreError {
-    /// Whether the process must end. What cannot be read is answered to who asked for it;
-    /// everything else means that what the process believes to be on disk may not be there.
+    /// Whether the process must exit. A read error affects only the request that hit it. After any
+    /// other error, data that the process believes to be on disk may be missing.
     pub const fn is_fatal(&self) -> bool {
         match self {
             Self::Io(_) | Self::Stopped(_) => true,
@@ -137,12 +137,13 @@ impl StoreError {
         }
     }
 
-    /// Whether a write found the volume or a quota full. It did nothing and may be tried again.
+    /// Whether a write failed because the volume or a quota is full. Such a write had no effect and
+    /// may be retried.
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::Io(error) if is_no_space(error))
     }
 
-    /// Ends the process where it must not serve on after this error; else gives it back.
+    /// Exits the process if the error is fatal, and otherwise returns the error.
     #[must_use]
     pub fn or_fatal(self) -> Self {
         if self.is_fatal() {
@@ -152,7 +153,7 @@ impl StoreError {
     }
 }
 
-/// The failure handler that logs the directory of the store and exits the process.
+/// Returns a failure callback that logs the store's directory and exits the process.
 pub fn ends_process(dir: &Path) -> OnFailure {
     let dir = dir.to_owned();
     Arc::new(move |error| {
@@ -161,16 +162,17 @@ pub fn ends_process(dir: &Path) -> OnFailure {
     })
 }
 
-/// Logs and ends the process with [`shell::exit::STORAGE`].
+/// Logs the error and exits the process with [`shell::exit::STORAGE`].
 ///
-/// After a failed write or fsync nobody knows what is on disk, and asking again may claim success
-/// (<https://www.usenix.org/system/files/atc20-rebello.pdf>). What is there is found by a restart.
+/// After a failed write or fsync the state of the disk is unknown, and a retry may falsely report
+/// success (<https://www.usenix.org/system/files/atc20-rebello.pdf>). Only recovery after a restart
+/// can establish what was persisted.
 pub fn fatal(error: &StoreError) -> ! {
     let remedy = match error {
         StoreError::Io(error) if is_for_want_of_files(error) => "allow more open files (ulimit -n)",
         _ => "check disk and mount",
     };
-    tracing::error!(%error, remedy, "the process ends, because its storage failed");
+    tracing::error!(%error, remedy, "exiting because storage failed");
     std::process::exit(i32::from(shell::exit::STORAGE))
 }
 

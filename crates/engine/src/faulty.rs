@@ -14,11 +14,11 @@ pub struct FaultyEngine {
     engine: MemoryEngine,
     faults: Mutex<Faults>,
     let_go: Condvar,
-    /// As if there were other copies.
+    /// Set this to simulate the leader of a replicated shard.
     pub lease: OnceLock<Arc<Lease>>,
-    /// What [`Engine::begin_commit`] has left for [`FaultyEngine::agree`].
+    /// The commit that [`Engine::begin_commit`] left pending for [`FaultyEngine::agree`].
     begun: Mutex<Option<(Vec<Change>, bool, OnCommit)>>,
-    /// Called once a commit is visible, before whoever commits goes on.
+    /// Called after a commit has become visible and before it returns.
     pub after_commit: OnceLock<Box<dyn Fn() + Send + Sync>>,
 }
 
@@ -27,21 +27,21 @@ pub struct FaultyEngine {
 pub struct Faults {
     /// Each commit and sync fails.
     pub fails: bool,
-    /// Commits find no room.
+    /// Commits fail because the volume is full.
     pub is_full: bool,
-    /// Commits without a sync may have to wait, by what [`Engine::is_calm`] says.
+    /// [`Engine::is_calm`] returns false, as during a write stall.
     pub is_busy: bool,
-    /// What [`Engine::free_bytes`] says.
+    /// Overrides the result of [`Engine::free_bytes`].
     pub free_bytes: Option<u64>,
     /// Each sync waits for [`FaultyEngine::let_go`].
     pub holds_syncs: bool,
-    /// Each commit does.
+    /// Each commit waits for [`FaultyEngine::let_go`].
     holds_commits: bool,
-    /// A commit that is begun is done at [`FaultyEngine::agree`].
+    /// Commits started with [`Engine::begin_commit`] stay pending until [`FaultyEngine::agree`].
     pub has_slow_copies: bool,
     /// The number of fsyncs so far.
     pub n_syncs: u64,
-    /// What failed in the background of a store.
+    /// Background failures that the store has reported.
     pub told: Vec<String>,
 }
 
@@ -54,17 +54,17 @@ impl Deref for FaultyEngine {
 }
 
 impl FaultyEngine {
-    /// See [`MemoryEngine::after_crash`]. The new one has no faults.
+    /// Like [`MemoryEngine::after_crash`]. The returned engine injects no faults.
     pub fn after_crash(&self, n_kept_commits: usize) -> Arc<Self> {
         Arc::new(Self { engine: self.engine.after_crash(n_kept_commits), ..Self::default() })
     }
 
-    /// To be changed at any time.
+    /// Locks the fault settings, which may be changed at any time.
     pub fn faults(&self) -> MutexGuard<'_, Faults> {
         self.faults.lock()
     }
 
-    /// From now on each commit and sync waits for [`FaultyEngine::let_go`].
+    /// Blocks all further commits and syncs until [`FaultyEngine::let_go`] is called.
     pub fn hold(&self) {
         let mut faults = self.faults();
         (faults.holds_commits, faults.holds_syncs) = (true, true);
@@ -84,12 +84,12 @@ impl FaultyEngine {
         self.commit(&changes, sync).map(|()| done()).is_ok()
     }
 
-    /// Overwrites a record behind the store's back, on disk too, as a fault of the medium would.
+    /// Durably overwrites a record, bypassing the store, to simulate disk corruption.
     pub fn damage(&self, key: &Bytes, record: &'static [u8]) -> Result<(), StoreError> {
         self.engine.commit(&[Change::Put(Table::Records, key.clone(), record.into())], true)
     }
 
-    /// The faults when a commit or sync may go on.
+    /// Blocks while commits or syncs are held, and then injects a failure if one is configured.
     fn when_let_go(&self, syncs: bool) -> Result<MutexGuard<'_, Faults>, StoreError> {
         let mut faults = self.faults();
         let waits = |faults: &mut Faults| faults.holds_commits || syncs && faults.holds_syncs;

@@ -1,7 +1,7 @@
-//! Shell. The mark that tells a store's directory from any other, and the state of its creation.
+//! Shell. The marker files that identify a store's directory and its format version.
 //!
-//! `CREATING` is put there first and removed last, `FORMAT` in between; so a creation that was
-//! interrupted is told from damage, and done again.
+//! Creating a store writes `CREATING` first, then the engine's files and `FORMAT`, and removes
+//! `CREATING` last. An interrupted creation can thus be distinguished from corruption, and redone.
 
 use std::fs;
 use std::path::Path;
@@ -10,31 +10,31 @@ use super::Table;
 use super::durable_file::{if_there, replace};
 use super::error::OpenError;
 
-/// The newest format of a store's directory, where a server has one copy.
+/// The current directory format of an unreplicated shard.
 const FORMAT_VERSION: u32 = 6;
-/// The same for one of several copies: its journals hold what may not be committed. No flipped bit
-/// makes one of the other in the file.
+/// The current directory format of a replica, whose WAL may contain uncommitted entries. No single
+/// bit flip in the file turns one of the two current formats into the other.
 const COPIED: u32 = 8;
-/// Without hashes. This one and those between become the newest one as they are.
+/// The format without hash values. This and later formats are upgraded without rewriting data.
 const WITHOUT_HASHES: u32 = 3;
-/// Without the table of heads as well.
+/// The format that also lacks [`Table::Heads`].
 const WITHOUT_HEADS: u32 = 2;
-/// The engine's own directory inside of it.
+/// The name of the engine's subdirectory in a store's directory.
 pub const ENGINE_DIR: &str = "engine";
 
 const FORMAT_FILE: &str = "FORMAT";
 const CREATING_FILE: &str = "CREATING";
-/// What file systems and desktops leave anywhere, besides files whose names begin with a point.
+/// Entries that file systems and desktops create, which are ignored along with dotfiles.
 const STRANGERS: [&str; 3] = ["lost+found", "Thumbs.db", "desktop.ini"];
 const FORMAT_HEAD: &str = "ringkv store ";
 const MAX_FORMAT_BYTES: usize = 64;
 
-/// How many copies the server has.
+/// Whether a store belongs to an unreplicated or a replicated shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Use {
-    /// One.
+    /// The shard has a single replica.
     Alone,
-    /// Several. A store that had one becomes the first of them.
+    /// The shard has several replicas. An existing unreplicated store becomes the first of them.
     Copied,
 }
 
@@ -47,18 +47,19 @@ impl Use {
     }
 }
 
-/// What a directory holds.
+/// What [`prepare`] found in a store's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// The tables that the engine has to have.
+    /// The column families that must already exist.
     pub tables: &'static [Table],
-    /// Else [`finish_creation`] is due once the other tables are there.
+    /// Whether the format is current. If not, call [`finish_creation`] after opening the engine.
     pub is_newest: bool,
 }
 
 const EMPTY: Prepared = Prepared { tables: &[], is_newest: false };
 
-/// Looks at the directory, and makes it where it does not exist.
+/// Checks a store's directory, creating it if necessary. Fails if it holds unrelated files, a
+/// damaged store, or a store with an incompatible format.
 pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
     let io_error = |source| OpenError::from_io(dir, source);
     fs::create_dir_all(dir).map_err(io_error)?;
@@ -66,7 +67,7 @@ pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
         let prepared = check_format(dir, &format, use_as)?;
         if_there(fs::remove_file(dir.join(CREATING_FILE))).map_err(io_error)?;
         if !dir.join(ENGINE_DIR).try_exists().map_err(io_error)? {
-            return Err(OpenError::damaged(dir, format!("its directory {ENGINE_DIR} is gone")));
+            return Err(OpenError::damaged(dir, format!("directory {ENGINE_DIR} is missing")));
         }
         return Ok(prepared);
     }
@@ -78,9 +79,9 @@ pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
         let name = entry.map_err(io_error)?.file_name();
         let text = name.to_string_lossy();
         let is_stranger = text.starts_with('.') || STRANGERS.contains(&&*text);
-        // An interrupted creation may have left it.
+        // An interrupted creation may have left `CREATING.new` behind.
         if !is_stranger && text.strip_suffix(".new") != Some(CREATING_FILE) {
-            let found = format!("it holds {} and no file {FORMAT_FILE}", name.display());
+            let found = format!("it contains {} but no {FORMAT_FILE} file", name.display());
             return Err(OpenError::Foreign { path: dir.to_owned(), found });
         }
     }
@@ -88,7 +89,7 @@ pub fn prepare(dir: &Path, use_as: Use) -> Result<Prepared, OpenError> {
     Ok(EMPTY)
 }
 
-/// Marks a directory as a whole store of the newest format for this use.
+/// Marks the directory as a complete store in the current format for the given mode.
 pub fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> {
     let text = format!("{FORMAT_HEAD}{}\n", use_as.format());
     replace(&dir.join(FORMAT_FILE), text.as_bytes())
@@ -96,12 +97,11 @@ pub fn finish_creation(dir: &Path, use_as: Use) -> Result<(), OpenError> {
         .map_err(|source| OpenError::from_io(dir, source))
 }
 
-/// Whether a store was made there.
+/// Returns whether the directory holds a store whose creation has finished.
 pub fn is_finished(dir: &Path) -> bool {
     dir.join(FORMAT_FILE).exists()
 }
 
-/// The store whose file says this.
 fn check_format(dir: &Path, bytes: &[u8], use_as: Use) -> Result<Prepared, OpenError> {
     let path = dir.join(FORMAT_FILE);
     let text = String::from_utf8_lossy(bytes.get(..MAX_FORMAT_BYTES).unwrap_or(bytes));
@@ -118,10 +118,10 @@ fn check_format(dir: &Path, bytes: &[u8], use_as: Use) -> Result<Prepared, OpenE
         Some(found) if found > COPIED => Err(OpenError::Newer { path, found, supported: COPIED }),
         _ if dir.join(ENGINE_DIR).is_dir() => {
             let right = format!("{FORMAT_HEAD}{FORMAT_VERSION}");
-            Err(OpenError::damaged(path, format!("it says {text:?} in the place of {right:?}")))
+            Err(OpenError::damaged(path, format!("found {text:?}, expected {right:?}")))
         }
         _ => {
-            let found = format!("its file {FORMAT_FILE} says {text:?}");
+            let found = format!("its {FORMAT_FILE} file contains {text:?}");
             Err(OpenError::Foreign { path: dir.to_owned(), found })
         }
     }

@@ -1,44 +1,44 @@
-//! Pure. The form of a journal, format 2. Numbers are little-endian.
+//! Pure. The WAL file format, version 2. Integers are little-endian; sizes below are in bytes.
 //!
-//! A journal begins with a head: `rkv-jnl` and the format (8 bytes together), its number (8), the
-//! number (8) and end (8) of the journal before it, whether all of that was on disk then (1), a
-//! salt (4), and a checksum (4). Frames follow, one for each commit: a mark (4), the length of what
-//! follows the frame's head (4), how much of this journal was on disk when it was written (8), the
-//! term (8) and index (8) of the commit, a checksum of what follows the head (4), and one of the
-//! head (4), which begins with the salt, so that no value of a client can pass for a frame, and no
-//! length counts that was not written. Then the changes: table and kind (1), length of the key (2),
-//! length of the value (4), both.
+//! A file starts with a header: `rkv-jnl` and the format version (8 in total), the file number (8),
+//! the number (8) and length (8) of the previous file, whether that file was fully synced (1), a
+//! salt (4), and a checksum (4).
 //!
-//! In format 1 frames have no term and index. An empty one says only how much was on disk.
+//! One frame per commit follows. A frame header has a marker (4), the body length (4), the synced
+//! length of this file when the frame was written (8), the commit's term (8) and index (8), a body
+//! checksum (4), and a header checksum (4). The header checksum is seeded with the salt, so a
+//! client's value cannot pass for a frame and a corrupt length is never trusted. The body lists
+//! changes: column family and kind (1), key length (2), value length (4), key, and value.
+//!
+//! In version 1, frames have no term or index, and an empty frame only records the synced length.
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{Change, Table};
 
-/// The length of a journal's head.
 pub(super) const HEAD_BYTES: usize = 41;
 
 const MAGIC: &[u8; 7] = b"rkv-jnl";
-/// The newest format.
 pub(super) const FORMAT: u8 = 2;
 const WITHOUT_POSITIONS: u8 = 1;
 const MARK: [u8; 4] = *b"\xf7cmt";
 const REMOVED: u8 = 0x80;
 const CHECKSUM_BYTES: usize = 4;
 
-/// The place of a commit in the log. Those of format 1 have none, which is before all others.
+/// The position of a commit in the log. Commits in WAL format 1 have the default position, which
+/// sorts before all others.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Position {
     /// The index of the entry in the log.
     pub index: u64,
-    /// That of the leader who made the commit; 0 where a server has one copy.
+    /// The term of the leader that created the entry, or 0 in an unreplicated shard.
     pub term: u64,
 }
 
 impl Position {
     pub(super) const BYTES: usize = 16;
 
-    /// The following position in the same term.
+    /// Returns the next position in the same term.
     pub const fn next(self) -> Self {
         Self { term: self.term, index: self.index + 1 }
     }
@@ -53,17 +53,15 @@ impl Position {
     }
 }
 
-/// What is known of the journal before.
+/// What a WAL header records about the previous file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Before {
     pub(super) number: u64,
-    /// The length of what is valid in it.
     pub(super) end: u64,
-    /// Whether all of it was on disk when the next journal began.
+    /// Whether it was fully synced when the next file was created.
     pub(super) is_on_disk: bool,
 }
 
-/// See the module.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Head {
     pub(super) format: u8,
@@ -72,15 +70,15 @@ pub(super) struct Head {
     pub(super) salt: u32,
 }
 
-/// Why the beginning of a journal is none.
+/// Why a WAL file has no valid header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum HeadError {
-    /// Nothing was written there, or nothing that had to stay.
-    #[error("it has no head")]
+    /// The header was never written, or was lost before it was synced.
+    #[error("the WAL header is missing")]
     Missing,
-    #[error("its head is damaged")]
+    #[error("the WAL header is corrupt")]
     Damaged,
-    #[error("it has format {0}, this program knows up to {FORMAT}")]
+    #[error("the WAL has format {0}, but the newest supported is {FORMAT}")]
     Format(u8),
 }
 
@@ -98,7 +96,7 @@ impl Head {
         bytes
     }
 
-    /// Of a whole journal.
+    /// Decodes the header at the start of a WAL file's contents.
     pub(super) fn decode(journal: &[u8]) -> Result<Self, HeadError> {
         let Some(bytes) =
             journal.first_chunk::<HEAD_BYTES>().filter(|bytes| **bytes != [0; HEAD_BYTES])
@@ -124,8 +122,8 @@ impl Head {
     }
 }
 
-/// Writes a frame in the place of what the buffer holds. `put_body` adds its changes, in the form
-/// of [`encode_changes`].
+/// Replaces the contents of `frame` with a new frame. `put_body` appends the body in the format of
+/// [`encode_changes`].
 pub(super) fn encode_frame(
     put_body: impl FnOnce(&mut Vec<u8>),
     position: Position,
@@ -148,7 +146,7 @@ pub(super) fn encode_frame(
     of_head.put_u32_le(checksum(head, salt));
 }
 
-/// Adds the changes to the bytes, for [`decode_changes`].
+/// Appends the encoded changes to `bytes`. The inverse of [`decode_changes`].
 pub fn encode_changes(changes: &[Change], bytes: &mut Vec<u8>) {
     for change in changes {
         let (table, key, value) = change.parts();
@@ -165,18 +163,19 @@ const fn frame_head_bytes(format: u8) -> usize {
     if format == WITHOUT_POSITIONS { 24 } else { 24 + Position::BYTES }
 }
 
-/// A frame without its changes taken apart.
+/// A WAL frame whose body has not been decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame<'a> {
     head: &'a [u8],
     pub(super) body: &'a [u8],
     pub(super) position: Position,
-    /// How much of the journal was on disk before, and with it all journals before.
+    /// The file's synced length when this frame was written. If nonzero, all earlier files were
+    /// synced too.
     pub(super) on_disk: u64,
 }
 
 impl<'a> Frame<'a> {
-    /// The whole frame of this journal that begins here.
+    /// Reads the frame at the start of `bytes`. Returns `None` if it is truncated or corrupt.
     pub(super) fn read(bytes: &'a [u8], journal: &Head) -> Option<Self> {
         let frame = Self::parse(bytes, journal.format)?;
         let (head, of_head) = frame.head.split_last_chunk::<CHECKSUM_BYTES>()?;
@@ -186,7 +185,7 @@ impl<'a> Frame<'a> {
         is_whole.then_some(frame)
     }
 
-    /// What stands behind a mark.
+    /// Parses a frame without verifying its checksums.
     fn parse(bytes: &'a [u8], format: u8) -> Option<Self> {
         let (head, rest) = bytes.split_at_checked(frame_head_bytes(format))?;
         let mut fields = head.strip_prefix(&MARK)?;
@@ -198,20 +197,19 @@ impl<'a> Frame<'a> {
         Some(Self { head, body: rest.get(..length as usize)?, position, on_disk })
     }
 
-    /// How many bytes it takes.
     pub(super) const fn len(&self) -> usize {
         self.head.len() + self.body.len()
     }
 }
 
-/// The highest [`Frame::on_disk`] of whole frames anywhere in these bytes.
+/// Returns the highest [`Frame::on_disk`] of any valid frame in `bytes`, at any offset.
 pub(super) fn most_on_disk(bytes: &[u8], journal: &Head) -> u64 {
     let frames = anywhere(bytes).filter_map(|rest| Frame::read(rest, journal));
     frames.map(|frame| frame.on_disk).max().unwrap_or(0)
 }
 
-/// Whether a frame in a journal whose head is gone says that some of it was on disk, and so its
-/// head, too. Without the salt in there that cannot be told for sure.
+/// Whether a frame in a file with a missing header indicates that the header had been synced. This
+/// is a heuristic, because frames cannot be verified without the header's salt.
 pub(super) fn seems_synced(journal: &[u8]) -> bool {
     let synced = HEAD_BYTES as u64..=journal.len() as u64;
     let mut frames = anywhere(journal)
@@ -219,13 +217,13 @@ pub(super) fn seems_synced(journal: &[u8]) -> bool {
     frames.any(|frame| synced.contains(&frame.on_disk))
 }
 
-/// What follows from each place on where a frame may begin.
+/// Returns each suffix of `bytes` that starts with a frame marker.
 fn anywhere(bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     let marks = bytes.windows(MARK.len()).enumerate().filter(|(_, window)| *window == MARK);
     marks.filter_map(|(at, _)| bytes.get(at..))
 }
 
-/// The changes of a frame; `None` where they have not the right form.
+/// Decodes a frame body. Returns `None` if it is malformed.
 pub fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
     let mut changes = Vec::new();
     while body.has_remaining() {
@@ -245,7 +243,7 @@ pub fn decode_changes(mut body: Bytes) -> Option<Vec<Change>> {
     Some(changes)
 }
 
-/// Of a frame's head up to its checksum, without the mark.
+/// Computes the salted checksum of a frame header, excluding the marker.
 fn checksum(head: &[u8], salt: u32) -> u32 {
     let mut hasher = crc32fast::Hasher::new_with_initial(salt);
     hasher.update(head.get(MARK.len()..).unwrap_or_default());

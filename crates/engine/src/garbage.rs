@@ -1,6 +1,6 @@
-//! Pure. When it pays to rewrite tables only to free space.
+//! Pure. Decides when it is worth rewriting SSTs only to free space.
 //!
-//! Leveled compaction starts by the size of new tables, and tombstones are tiny. Left to itself it
+//! Leveled compaction is triggered by the size of new SSTs, and tombstones are tiny. On its own it
 //! would keep deleted records until many more writes have followed them.
 
 use std::time::Duration;
@@ -21,9 +21,9 @@ pub(super) struct Garbage {
 impl Garbage {
     /// Whether to collect it, given the time since writes last filled a memtable, if they ever did.
     ///
-    /// A collection writes what is live, so the required share bounds its cost: four bytes for each
-    /// byte freed. Steady overwrites keep up to half of the tables dead, and regular compaction
-    /// deals with that at less cost, so a busy store has a threshold above it.
+    /// A collection rewrites the live data, so the threshold limits its cost to four bytes written
+    /// per byte freed. Steady overwrites keep up to half of the data dead, which regular compaction
+    /// handles more cheaply, so the threshold for a busy store is higher than that.
     pub(super) fn is_worth_collecting(
         self,
         config: &StoreConfig,

@@ -1,8 +1,8 @@
-//! Shell. The files that hold what is in memory only otherwise: one for each memtable.
+//! Shell. The write-ahead log (WAL), which makes memtables durable. Each memtable has one file.
 //!
-//! With an fsync after each commit, zeros are written ahead of the end: a write into a hole or past
-//! the end gets blocks, and the fsync after it has to wait for the file system's own journal; a
-//! write over blocks that are there has not.
+//! When every commit is fsynced, the file is padded with zeros ahead of its end. A write into a
+//! hole or past the end allocates blocks, which makes the next fsync wait for the file system's
+//! journal. Overwriting allocated blocks avoids that wait.
 
 use std::fs::File;
 use std::io;
@@ -21,18 +21,18 @@ use crate::durable_file::sync_dir;
 use crate::error::is_no_space;
 
 const EXTENSION: &str = ".jnl";
-/// How many zeros are written ahead at a time.
+/// Size of the zero padding that is written at a time.
 const AHEAD_BYTES: usize = 256 << 10;
-/// A larger commit is as well off without: what it writes is most of its fsync.
+/// Larger commits gain nothing from padding, because their own data dominates the fsync.
 const MAX_COMMIT_BYTES: usize = AHEAD_BYTES / 8;
-/// A larger buffer for frames is not kept.
+/// The frame buffer is shrunk to this capacity after each write.
 const MAX_BUFFER_BYTES: usize = 1 << 20;
 
 pub(super) fn path_of(dir: &Path, number: u64) -> PathBuf {
     dir.join(format!("{number}{EXTENSION}"))
 }
 
-/// The numbers of the journals in a directory, from the oldest to the newest.
+/// Lists the numbers of the WAL files in a directory, oldest first.
 pub(super) fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in std::fs::read_dir(dir)? {
@@ -44,30 +44,29 @@ pub(super) fn numbers(dir: &Path) -> io::Result<Vec<u64>> {
     Ok(numbers)
 }
 
-/// The newest journal, and what is not on disk yet of others.
+/// Appends to the newest WAL file, and tracks older files that still need a sync.
 pub(super) struct Log {
     dir: PathBuf,
     head: Head,
     file: Arc<File>,
-    /// Where the next frame begins.
+    /// Offset of the next frame.
     end: u64,
-    /// That of the last commit.
+    /// Position of the last appended commit.
     last: Position,
-    /// That of the last commit whose changes are in memtables. A log that other copies of a server
-    /// share may be ahead of them.
+    /// Position of the last commit applied to a memtable. In a replica it may trail `last`.
     pub(super) applied: Position,
-    /// Up to where zeros were written.
+    /// Offset at which the zero padding ends.
     zeros_end: u64,
-    /// How much is on disk; 0 until the file's name and all older journals are as well.
+    /// Synced length of the file. Stays 0 until its directory entry and all older files are synced.
     on_disk: u64,
-    /// Commits up to this one are on disk.
+    /// Commits up to this position are durable.
     synced: Position,
-    /// Older journals that were not on disk when the next one began.
+    /// Older files that had unsynced data when the WAL was rotated.
     older: Vec<Synced>,
     buffer: Vec<u8>,
 }
 
-/// Where a frame is.
+/// The location of a frame in the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Place {
     /// The number of the WAL file.
@@ -78,7 +77,7 @@ pub struct Place {
     pub n_bytes: u64,
 }
 
-/// What the frame at this place holds.
+/// Reads a frame, verifies it, and returns its body.
 pub(super) fn read_body(dir: &Path, place: Place) -> io::Result<Bytes> {
     let file = File::open(path_of(dir, place.journal))?;
     let mut head = [0; HEAD_BYTES];
@@ -91,7 +90,7 @@ pub(super) fn read_body(dir: &Path, place: Place) -> io::Result<Bytes> {
     body.ok_or_else(|| io::ErrorKind::InvalidData.into())
 }
 
-/// A journal up to a byte, of which a sync is due or done.
+/// A WAL file and the length that a sync covers.
 #[derive(Clone)]
 pub(super) struct Synced {
     number: u64,
@@ -99,18 +98,17 @@ pub(super) struct Synced {
     end: u64,
 }
 
-/// What has to be synced so that everything up to some moment is on disk.
+/// The files to sync to make all commits up to some point durable.
 pub(super) struct SyncPoint {
-    /// From the oldest to the newest.
     pub(super) journals: Vec<Synced>,
-    /// That of the last commit.
+    /// Position of the last commit covered.
     last: Position,
-    /// Where it is not known that the file's name is on disk.
+    /// The directory to sync, if the newest file's directory entry may not be durable yet.
     new_in: Option<PathBuf>,
 }
 
 impl Log {
-    /// Begins a journal after what is on disk of others, up to the commit at `last`.
+    /// Creates a WAL file. All commits up to `last` must already be durable.
     pub(super) fn begin(
         dir: &Path,
         number: u64,
@@ -121,7 +119,7 @@ impl Log {
         let path = path_of(dir, number);
         let file = File::options().write(true).create_new(true).open(&path)?;
         file.write_all_at(&head.encode(), 0).inspect_err(|_| {
-            // Else it would stand in the way of the next attempt; if it stays, that one says so.
+            // A leftover file would make the retry fail. If removal fails, the retry reports it.
             let _ = std::fs::remove_file(&path);
         })?;
         Ok(Self {
@@ -139,7 +137,7 @@ impl Log {
         })
     }
 
-    /// Goes on in a new journal; what is not on disk yet of this one is still to be synced.
+    /// Switches to a new file and returns its number. The next sync also covers the old file.
     pub(super) fn begin_next(&mut self) -> io::Result<u64> {
         let is_on_disk = self.on_disk >= self.end;
         let before = Before { number: self.head.number, end: self.end, is_on_disk };
@@ -155,39 +153,37 @@ impl Log {
         Ok(self.head.number)
     }
 
-    /// The length of the newest journal.
+    /// The length of the newest file, excluding padding.
     pub(super) const fn n_bytes(&self) -> u64 {
         self.end
     }
 
-    /// The next commit follows on this one, whatever is there.
+    /// Resets the position so that the next commit follows `last`, regardless of what was written.
     pub(super) const fn go_on_after(&mut self, last: Position) {
         self.last = last;
         self.synced = last;
     }
 
-    /// Commits from this index on give way to others, which are not on disk.
+    /// Lowers the synced position, because unsynced entries are replacing those from index `first`.
     pub(super) fn forget_from(&mut self, first: u64) {
         self.synced = self.synced.min(Position { index: first.saturating_sub(1), term: 0 });
     }
 
-    /// The last commit.
     pub(super) const fn last(&self) -> Position {
         self.last
     }
 
-    /// The last commit that is on disk with all before it.
+    /// Returns the position up to which all commits are durable.
     pub(super) const fn synced_up_to(&self) -> Position {
         self.synced
     }
 
-    /// Writes a frame with the changes of the next commit. `syncs` says that an fsync follows.
+    /// Appends the next commit. `syncs` is a hint that an fsync follows.
     pub(super) fn append(&mut self, changes: &[Change], syncs: bool) -> io::Result<()> {
         self.write(self.last.next(), |body| encode_changes(changes, body), syncs).map(drop)
     }
 
-    /// The same for a commit that has a place already, and takes that of all that were there or
-    /// later.
+    /// Appends a commit at a given position, superseding all entries with that index or higher.
     pub(super) fn write(
         &mut self,
         position: Position,
@@ -196,7 +192,7 @@ impl Log {
     ) -> io::Result<Place> {
         encode_frame(put_body, position, self.on_disk, self.head.salt, &mut self.buffer);
         let n_bytes = self.buffer.len();
-        // The executor's limits rule this out. Written anyway, the frame would hide all later ones.
+        // The executor's limits prevent this. Such a frame would make all later ones unreadable.
         if u32::try_from(n_bytes).is_err() {
             return Err(io::Error::other("a commit is too long for its length field"));
         }
@@ -207,7 +203,7 @@ impl Log {
         }
         match self.file.write_all_at(&self.buffer, self.end) {
             Ok(()) if is_with_zeros => self.zeros_end = end + AHEAD_BYTES as u64,
-            // The frame alone may fit.
+            // The frame may still fit without the padding.
             Err(error) if is_with_zeros && is_no_space(&error) => {
                 self.buffer.truncate(n_bytes);
                 self.file.write_all_at(&self.buffer, self.end)?;
@@ -222,7 +218,7 @@ impl Log {
         Ok(place)
     }
 
-    /// What to sync for everything that was appended before.
+    /// Returns a sync point that covers everything appended so far.
     pub(super) fn sync_point(&self) -> SyncPoint {
         let mut journals = self.older.clone();
         let (number, file) = (self.head.number, Arc::clone(&self.file));
@@ -231,12 +227,12 @@ impl Log {
         SyncPoint { journals, last: self.last, new_in }
     }
 
-    /// This was synced.
+    /// Records that `point` has been synced.
     pub(super) fn synced(&mut self, point: &SyncPoint) {
         let covers = |number, end| {
             point.journals.iter().any(|synced| synced.number == number && synced.end >= end)
         };
-        // The one that was the newest may have grown before the next one began.
+        // The point's newest file may have grown and been rotated since, and is then not covered.
         self.older.retain(|older| !covers(older.number, older.end));
         if let Some(newest) = point.journals.last().filter(|last| last.number == self.head.number) {
             self.on_disk = self.on_disk.max(newest.end);
@@ -244,7 +240,6 @@ impl Log {
         self.synced = self.synced.max(point.last);
     }
 
-    /// Waits for the disk, for everything that was appended before.
     pub(super) fn sync_changes(&mut self) -> io::Result<()> {
         let point = self.sync_point();
         point.sync()?;
@@ -254,7 +249,7 @@ impl Log {
 }
 
 impl SyncPoint {
-    /// Waits for the disk. No failure of that may be tried again, not even for want of space.
+    /// Syncs the files. A failed fsync must never be retried, even if the volume was full.
     pub(super) fn sync(&self) -> io::Result<()> {
         for journal in &self.journals {
             journal.file.sync_data().map_err(io::Error::other)?;

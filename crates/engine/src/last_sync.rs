@@ -1,7 +1,7 @@
-//! Shell. Word of the last sync, in a file of its own: a start that finds less in the journals
-//! knows that they have lost what was on disk.
+//! Shell. The `SYNCED` file, which records the last synced position. If the WAL ends before that
+//! position, recovery knows that durable commits have been lost.
 //!
-//! Form: term and index of the last commit that was on disk, and a CRC-32 of both, big-endian.
+//! The file holds the term, the index, and a CRC-32 of both, all big-endian.
 
 use std::fs::File;
 use std::io;
@@ -14,31 +14,31 @@ use crate::error::is_no_space;
 
 const FILE: &str = "SYNCED";
 
-/// See the module.
+/// The open `SYNCED` file and the position that it holds.
 pub(super) struct LastSync {
     file: File,
     last: Position,
 }
 
 impl LastSync {
-    /// Where there is no word, or no whole one, nothing is known to have been on disk.
+    /// Opens the file. If it is missing or corrupt, no commit is known to have been synced.
     pub(super) fn open(dir: &Path) -> io::Result<Self> {
         let path = dir.join(FILE);
         let found = if_there(std::fs::read(&path))?.unwrap_or_default();
         let last = decode(&found);
         if last.is_none() && !found.is_empty() {
-            tracing::warn!(path = %path.display(), "the word of the last sync is damaged");
+            tracing::warn!(path = %path.display(), "ignoring a corrupt sync marker");
         }
         let file = File::options().create(true).truncate(false).write(true).open(path)?;
         Ok(Self { file, last: last.unwrap_or_default() })
     }
 
-    /// The last commit that is known to have been on disk.
     pub(super) const fn last(&self) -> Position {
         self.last
     }
 
-    /// What was on disk from this commit on gives way to others, and is not to be missed.
+    /// Durably lowers the position below index `first`, so that recovery does not report superseded
+    /// entries as lost.
     pub(super) fn forget_from(&mut self, first: u64) -> io::Result<()> {
         let before = Position { index: first.saturating_sub(1), term: 0 };
         if self.last.index >= first {
@@ -48,8 +48,8 @@ impl LastSync {
         Ok(())
     }
 
-    /// Commits up to this one are on disk. That is not synced itself, as it only helps to find
-    /// damage; so it may be missing on a full volume as well.
+    /// Records that commits up to `synced` are durable. The file only helps to detect corruption,
+    /// so it is not synced, and the update is skipped if the volume is full.
     pub(super) fn note(&mut self, synced: Position) -> io::Result<()> {
         if synced <= self.last {
             return Ok(());

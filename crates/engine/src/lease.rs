@@ -1,5 +1,6 @@
-//! Shell. When a server may answer from what it has, where other copies could take its place: while
-//! its lease holds, or else after a majority has confirmed it anew.
+//! Shell. The read lease of a replicated shard. The leader may serve a command from its local state
+//! while its lease is valid, or once a quorum has confirmed its leadership after the command
+//! arrived.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,22 +9,22 @@ use std::time::Duration;
 use shell::clock::since_boot;
 use tokio::sync::{Notify, watch};
 
-/// The read lease of a leader. All times are since the machine was started.
+/// The read lease of a leader. All times are measured since system boot.
 #[derive(Debug, Default)]
 pub struct Lease {
-    /// In nanoseconds.
+    /// When the lease expires, in nanoseconds.
     until: AtomicU64,
-    /// When the last question was asked that a majority has answered.
+    /// When the latest request that a quorum has acknowledged was sent.
     confirmed: watch::Sender<Duration>,
     wanted: Notify,
 }
 
 impl Lease {
-    /// Whether commands may be executed that had `arrived` by then. Where that time is needed and
-    /// not known, it is now.
+    /// Checks whether commands received by the time in `arrived` may be executed. If the lease has
+    /// expired and `arrived` is unset, sets it to the current time.
     ///
     /// # Errors
-    /// The time to [`Lease::wait`] with.
+    /// Returns the time to pass to [`Lease::wait`] if leadership must be confirmed first.
     #[inline]
     pub fn check(&self, arrived: &Cell<Option<Duration>>) -> Result<(), Duration> {
         let now = since_boot();
@@ -35,7 +36,8 @@ impl Lease {
         if by < *self.confirmed.borrow() { Ok(()) } else { Err(by) }
     }
 
-    /// It holds `until` then, or not any more.
+    /// Extends the lease to `until`, or revokes it if that is `None`. `confirmed` is the send time
+    /// of the latest request that a quorum has acknowledged.
     pub fn renew(&self, until: Option<Duration>, confirmed: Option<Duration>) {
         let until = until.map_or(0, |until| u64::try_from(until.as_nanos()).unwrap_or(u64::MAX));
         self.until.store(until, Ordering::Release);
@@ -44,15 +46,15 @@ impl Lease {
         }
     }
 
-    /// Has the other copies asked, and waits until commands may run that had arrived by then.
+    /// Requests a leadership confirmation, and waits until commands received by `arrived` may run.
     pub async fn wait(&self, arrived: Duration) {
         let mut confirmed = self.confirmed.subscribe();
         self.wanted.notify_one();
-        // The sender is in `self`.
+        // Cannot fail, because `self` owns the sender.
         let _ = confirmed.wait_for(|confirmed| arrived < *confirmed).await;
     }
 
-    /// Ends when a command waits for the other copies to be asked.
+    /// Completes when a command is waiting for a leadership confirmation.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }

@@ -1,9 +1,9 @@
-//! Pure. The storage engine: sorted tables of keys and values with atomic batches, a write-ahead
-//! log and checkpoints. It does not interpret what it stores.
+//! Pure. The storage engine: an ordered key-value store with atomic batches, a write-ahead log
+//! (WAL) and checkpoints. It does not interpret keys or values.
 //!
-//! [`Engine`] is the interface. [`DiskEngine`] has its own write-ahead log and memtables, and
-//! flushes them to the sorted tables of lsm-tree (docs/adr/0007-storage-engine.md).
-//! [`MemoryEngine`] and [`FaultyEngine`] let simulations and tests inject crashes and disk faults.
+//! [`Engine`] is the interface. [`DiskEngine`] has its own WAL and memtables, and flushes them to
+//! the sorted tables (SSTs) of lsm-tree (docs/adr/0007-storage-engine.md). [`MemoryEngine`] and
+//! [`FaultyEngine`] let simulations and tests inject crashes and disk faults.
 
 mod checkpoint;
 mod config;
@@ -49,26 +49,26 @@ pub use memory::MemoryEngine;
 pub use read_failures::ReadFailures;
 pub use tree_files::require_tables;
 
-/// A sorted table of the engine.
+/// A column family: a separate ordered key space, stored in its own LSM tree.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Table {
-    /// Record keys to records.
+    /// Maps record keys to records.
     Records,
-    /// Expiry and record key to nothing, in the order in which records expire.
+    /// The expiry index, keyed by expiry time and record key.
     Expiry,
-    /// A few values about the store itself.
+    /// Metadata of the store and its shard.
     Meta,
-    /// Record keys to the heads of records that changed without their values.
+    /// Maps record keys to headers that were updated without rewriting the record's value.
     Heads,
 }
 
 impl Table {
-    /// Each at the place of its number.
+    /// All column families, indexed by discriminant.
     pub(crate) const ALL: [Self; 4] = [Self::Records, Self::Expiry, Self::Meta, Self::Heads];
-    /// Those of a store of format 2.
+    /// The column families that exist in store format 2.
     pub const OF_FORMAT_2: [Self; 3] = [Self::Records, Self::Expiry, Self::Meta];
 
-    /// The name of its directory.
+    /// Returns the name of the column family's directory.
     pub fn dir(self) -> String {
         (self as u8 + 1).to_string()
     }
@@ -77,14 +77,14 @@ impl Table {
 /// One change of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// Set a key.
+    /// Sets a key.
     Put(Table, Bytes, Bytes),
-    /// Remove a key, which need not be there.
+    /// Removes a key if it exists.
     Remove(Table, Bytes),
 }
 
 impl Change {
-    /// Table, key and value; none where the key is removed.
+    /// Returns the column family, the key, and the value, which is `None` for a removal.
     #[inline]
     pub(crate) const fn parts(&self) -> (Table, &Bytes, Option<&Bytes>) {
         match self {
@@ -93,7 +93,7 @@ impl Change {
         }
     }
 
-    /// Bytes of key and value.
+    /// Returns the combined size of the key and value in bytes.
     #[inline]
     pub fn n_bytes(&self) -> usize {
         let (_, key, value) = self.parts();
@@ -101,27 +101,27 @@ impl Change {
     }
 }
 
-/// Entries of a table in key order: what was there when the scan was begun, as it was or newer.
+/// An iterator over entries in key order. It is not a snapshot: it may observe later commits.
 pub type Scan = Box<dyn Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send>;
 
-/// Called when a commit is done, on any thread. It must not wait.
+/// Called on an arbitrary thread when a commit completes. It must not block.
 pub type OnCommit = Box<dyn FnOnce() + Send>;
 
-/// A sorted store with atomic batches, a journal, and fsync. What is not said of one has no limits
-/// and no faults.
+/// An ordered key-value store with atomic batches and explicit syncs. The default methods describe
+/// an unreplicated engine with no space limits or read failures.
 pub trait Engine: Send + Sync {
-    /// One value.
+    /// Returns the value of a key.
     fn get(&self, table: Table, key: &[u8]) -> Result<Option<Bytes>, StoreError>;
 
-    /// A range of a table, whose begin must not lie behind its end.
+    /// Iterates over a key range. `from` must not be greater than `to`.
     fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan;
 
-    /// Makes all changes or none, one after the other, in the order of calls; they survive the end
-    /// of the process. With `sync` they are on disk before they are visible.
+    /// Applies a batch in order. Batches are atomic across crashes, take effect in call order, and
+    /// survive a process exit. With `sync`, the batch is durable before it becomes visible.
     fn commit(&self, changes: &[Change], sync: bool) -> Result<(), StoreError>;
 
-    /// The same, but it does not wait for other copies. No other commit may begin until it is
-    /// `done`, which is never where it fails.
+    /// Like [`Engine::commit`], but does not wait for replication. Calls `done` when the commit
+    /// completes, and never if it fails. No other commit may start before then.
     fn begin_commit(
         &self,
         changes: &[Change],
@@ -131,36 +131,36 @@ pub trait Engine: Send + Sync {
         self.commit(changes, sync).map(|()| done())
     }
 
-    /// Everything committed before is on disk after. Commits go on meanwhile.
+    /// Makes all earlier commits durable, without blocking new ones.
     fn sync(&self) -> Result<(), StoreError>;
 
-    /// Whether [`Engine::begin_commit`] would wait for nothing but the write of its own changes.
+    /// Whether [`Engine::begin_commit`] can run without a write stall.
     fn is_calm(&self) -> bool {
         true
     }
 
-    /// Without one, nobody else can answer in the place of this server.
+    /// Returns the leader's read lease, or `None` if the shard is unreplicated.
     fn lease(&self) -> Option<&Arc<Lease>> {
         None
     }
 
-    /// What background work may take on disk for a while, over what is there now.
+    /// Returns the additional disk space, in bytes, that flushes and compactions may briefly need.
     fn work_bytes(&self) -> u64 {
         0
     }
 
-    /// To be called about once a second with whether the volume is full: then even small amounts of
-    /// what was deleted or overwritten leave the disk. Returns before that is done.
+    /// Call about once per second. While the volume is full, the engine reclaims even small amounts
+    /// of deleted or overwritten data in the background.
     fn manage_space(&self, _is_full: bool) -> Result<(), StoreError> {
         Ok(())
     }
 
-    /// The space that is left on the volume, the reserve included; 0 while that is in use.
+    /// Returns the volume's free bytes including the reserve, or 0 while the reserve is in use.
     fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(u64::MAX)
     }
 
-    /// Reads of it that failed.
+    /// Returns the engine's record of failed reads.
     fn read_failures(&self) -> ReadFailures {
         ReadFailures::default()
     }

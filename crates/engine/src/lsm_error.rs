@@ -1,4 +1,4 @@
-//! Pure. What an error of lsm-tree means to the store.
+//! Pure. Converts errors of lsm-tree into store errors.
 
 use crate::StoreError;
 
@@ -11,13 +11,10 @@ impl From<lsm_tree::Error> for StoreError {
     }
 }
 
-/// What is wrong, in words.
 pub(super) fn describe(error: &lsm_tree::Error) -> String {
     match error {
         lsm_tree::Error::Io(error) => error.to_string(),
-        lsm_tree::Error::ChecksumMismatch { .. } => {
-            "its content is not what was written".to_owned()
-        }
+        lsm_tree::Error::ChecksumMismatch { .. } => "checksum mismatch".to_owned(),
         error => error.to_string(),
     }
 }

@@ -1,5 +1,4 @@
-//! Shell. An engine in memory that can tell what a loss of power would leave: for tests and
-//! simulations of everything above the engine.
+//! Shell. An in-memory engine for tests and simulations of the layers above the engine.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -12,7 +11,7 @@ use crate::StoreError;
 
 type Tables = [BTreeMap<Bytes, Bytes>; Table::ALL.len()];
 
-/// See the module.
+/// An in-memory engine that tracks unsynced commits, so that it can simulate a power loss.
 #[derive(Debug, Default)]
 pub struct MemoryEngine(Mutex<State>);
 
@@ -24,8 +23,8 @@ struct State {
 }
 
 impl MemoryEngine {
-    /// What is found after a loss of power: everything that was synced, and the oldest
-    /// `n_kept_commits` of the commits that were not. This engine itself is left as it was.
+    /// Returns a copy of the engine as it would be after a power loss: all synced commits, plus the
+    /// oldest `n_kept_commits` unsynced ones.
     #[must_use]
     pub fn after_crash(&self, n_kept_commits: usize) -> Self {
         let state = self.0.lock();
@@ -36,7 +35,7 @@ impl MemoryEngine {
         Self(Mutex::new(State { visible: tables.clone(), on_disk: tables, unsynced: Vec::new() }))
     }
 
-    /// How many commits are not synced.
+    /// Returns the number of unsynced commits.
     #[must_use]
     pub fn n_unsynced(&self) -> usize {
         self.0.lock().unsynced.len()

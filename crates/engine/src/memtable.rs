@@ -1,4 +1,4 @@
-//! Shell. The newest changes in memory, sorted, until they are written out as tables.
+//! Shell. The memtable, which holds recent changes in sorted order until they are flushed to SSTs.
 
 use std::collections::{BTreeMap, btree_map};
 use std::ops::Bound;
@@ -12,20 +12,20 @@ use super::frame::Position;
 use super::merge::Entry;
 use super::{Change, Table};
 
-/// What an entry takes beside its bytes, about: its place in a node, and two allocations.
+/// Approximate memory overhead of an entry: its B-tree slot and two allocations.
 const ENTRY_BYTES: usize = 100;
-/// How many changes are made, or entries read, while others wait.
+/// Maximum number of entries written or read per lock acquisition.
 const MAX_AT_ONCE: usize = 64;
-/// 128 KiB: eight bits for each entry of a memtable of 16 MiB with the smallest records.
+/// 128 KiB, which is eight bits per entry in a 16 MiB memtable of the smallest records.
 const FILTER_WORDS: usize = 16 << 10;
-/// In [`Table::Meta`]: the last commit that tables hold, with all before it.
+/// The key in [`Table::Meta`] that holds the position up to which all commits are flushed.
 pub(super) const POSITION_KEY: &[u8] = b"position";
 
-/// A key's newest value here; `None` where it was removed.
+/// Maps each key to its newest value, or to `None` for a tombstone.
 pub(super) type Entries = BTreeMap<Key, Option<Box<[u8]>>>;
 
-/// A key with its first bytes beside it: for a record they are those of its point, so that a search
-/// seldom has to look at the others, which are somewhere else in memory.
+/// A key with an inline copy of its first eight bytes. Record keys start with a hash, so most
+/// comparisons are decided without following the pointer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key {
     first: u64,
@@ -41,7 +41,7 @@ impl Key {
         Self { first: u64::from_be_bytes(first), bytes: bytes.into() }
     }
 
-    /// Its word in [`Contents::filter`], and its bit there.
+    /// Returns the key's word index and bit mask in [`Contents::filter`].
     const fn in_filter(&self) -> (usize, u64) {
         ((self.first / 64) as usize % FILTER_WORDS, 1 << (self.first % 64))
     }
@@ -50,13 +50,13 @@ impl Key {
 #[derive(Debug)]
 struct Contents {
     tables: [Entries; Table::ALL.len()],
-    /// A Bloom filter with one bit for a key, by its first bytes. Most reads are of keys that are
-    /// not here, and a search for one misses the processor's cache at each level of the tree.
+    /// A Bloom filter with one bit per key, chosen by the key's prefix. Most lookups are for keys
+    /// that are not in the memtable, and would cause a CPU cache miss at each B-tree level.
     filter: Box<[u64]>,
 }
 
 impl Contents {
-    /// Answers the length of the earlier value, where the key had an entry.
+    /// Returns the length of the previous value if the key already had an entry.
     fn insert(&mut self, table: Table, key: Key, value: Option<&[u8]>) -> Option<usize> {
         let (word, bit) = key.in_filter();
         let earlier = match self.tables[table as usize].entry(key) {
@@ -69,7 +69,8 @@ impl Contents {
         };
         let n_earlier_bytes = earlier.as_deref().map_or(0, <[u8]>::len);
         match (earlier, value) {
-            // Each value that is freed leaves a cold hole, which the next allocation has to fetch.
+            // Overwrite in place: a freed value leaves cold memory for the next allocation to
+            // fetch.
             (Some(earlier), Some(value)) if earlier.len() == value.len() => {
                 earlier.copy_from_slice(value);
             }
@@ -84,14 +85,12 @@ impl Contents {
     }
 }
 
-/// The changes of one journal.
+/// The changes of one WAL file.
 #[derive(Debug)]
 pub(super) struct Memtable {
-    /// The number of the journal.
     pub(super) journal: u64,
     contents: RwLock<Contents>,
     n_bytes: AtomicU64,
-    /// How long its journal is.
     pub(super) journal_bytes: AtomicU64,
 }
 
@@ -103,12 +102,11 @@ impl Memtable {
         Self { journal, contents: RwLock::new(contents), n_bytes, journal_bytes }
     }
 
-    /// What it takes in memory, about.
     pub(super) fn n_bytes(&self) -> u64 {
         self.n_bytes.load(Ordering::Relaxed)
     }
 
-    /// Makes the changes in order. Readers may see the first ones before the last.
+    /// Applies changes in order. Concurrent readers may see a partially applied batch.
     pub(super) fn apply(&self, changes: &[Change]) {
         for piece in changes.chunks(MAX_AT_ONCE) {
             let mut contents = self.contents.write();
@@ -121,20 +119,20 @@ impl Memtable {
                     None => more += key.len() + ENTRY_BYTES,
                 }
             }
-            // Only who commits changes it, and that is one at a time.
+            // Commits are serialized, so no other thread updates the size.
             let n_bytes = (self.n_bytes() + more as u64).saturating_sub(less as u64);
             self.n_bytes.store(n_bytes, Ordering::Relaxed);
         }
     }
 
-    /// Nothing is changed after this: it holds what was committed up to this position, and the
-    /// tables that are made of it say so.
+    /// Records the position of the memtable's last commit, so that it is flushed with the data. The
+    /// memtable must not be modified afterwards.
     pub(super) fn complete_up_to(&self, last: Position) {
         let position = Bytes::copy_from_slice(&last.encode());
         self.apply(&[Change::Put(Table::Meta, POSITION_KEY.into(), position)]);
     }
 
-    /// What is known here of a key: its value, or that it was removed.
+    /// Returns `None` if the key has no entry, and `Some(None)` if it has a tombstone.
     pub(super) fn get(&self, table: Table, key: &Key) -> Option<Option<Bytes>> {
         self.contents
             .read()
@@ -142,23 +140,22 @@ impl Memtable {
             .map(|value| value.as_deref().map(Bytes::copy_from_slice))
     }
 
-    /// Whether it has a value or a removal for the key.
     pub(super) fn contains(&self, table: Table, key: &Key) -> bool {
         self.contents.read().get(table, key).is_some()
     }
 
-    /// Whether a record was removed.
+    /// Whether [`Table::Records`] contains a tombstone.
     pub(super) fn has_removals(&self) -> bool {
         self.with_entries(Table::Records, |records| records.values().any(Option::is_none))
     }
 
-    /// All entries of a table in order. Nothing may be changed meanwhile.
+    /// Calls a function with the entries of a column family, while holding the read lock.
     pub(super) fn with_entries<T>(&self, table: Table, see: impl FnOnce(&Entries) -> T) -> T {
         see(&self.contents.read().tables[table as usize])
     }
 
-    /// A range of a table, whose begin must not lie behind its end. Changes may go on: what is
-    /// there now comes as it is or newer.
+    /// Iterates over a key range; `from` must not be greater than `to`. The lock is released
+    /// between chunks, so the scan may observe later changes.
     pub(super) fn scan(
         self: Arc<Self>,
         table: Table,

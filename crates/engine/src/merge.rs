@@ -1,15 +1,16 @@
-//! Pure. One sorted sequence of several, where the newer one is right about a key.
+//! Pure. A merging iterator over memtables and SSTs.
 
 use bytes::Bytes;
 
 use crate::StoreError;
 
-/// A key with its value; `None` where it was removed.
+/// A key and its value, or `None` for a tombstone.
 pub(super) type Entry = (Bytes, Option<Bytes>);
-/// Entries in the order of their keys.
+/// Entries in key order.
 pub(super) type Source = Box<dyn Iterator<Item = Result<Entry, StoreError>> + Send>;
 
-/// See the module. Removed keys are left out; a failure of any source ends it.
+/// Merges sorted sources. For each key the newest source wins, and deleted keys are omitted. An
+/// error from any source ends the iteration.
 pub(super) fn merge(
     newest_first: impl IntoIterator<Item = Source>,
 ) -> impl Iterator<Item = Result<(Bytes, Bytes), StoreError>> + Send {

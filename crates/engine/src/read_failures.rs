@@ -1,5 +1,5 @@
-//! Shell. Reads of stored data that failed. Whoever asked has an error; here they are counted, and
-//! told without a flood.
+//! Shell. Counts failed reads of stored data and logs them at a limited rate. The error itself is
+//! returned to the caller of the read.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,12 +10,12 @@ use shell::seldom::Seldom;
 
 use crate::StoreError;
 
-/// So long after a line in the log the next one may come.
+/// Minimum interval between log lines.
 const LOG_PAUSE: Duration = Duration::from_secs(60);
 const REMEDY: &str =
-    "check the disk; what stays unreadable is only in a copy of the data directory";
+    "check the disk; data that stays unreadable can only be restored from a backup";
 
-/// See the module. Clones are the same one.
+/// The number of failed reads and the latest error. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct ReadFailures {
     count: Counter,
@@ -40,12 +40,12 @@ impl ReadFailures {
         }
     }
 
-    /// How many there were since the start.
+    /// Returns the counter of failed reads since startup.
     pub fn count(&self) -> Counter {
         self.count.clone()
     }
 
-    /// What the last one since the start said, and what to do.
+    /// Returns the latest error message with a suggested remedy, if any read has failed.
     pub fn last(&self) -> Option<String> {
         self.last.lock().0.as_ref().map(|error| format!("{error}; {REMEDY}"))
     }

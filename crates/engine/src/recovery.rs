@@ -1,8 +1,8 @@
-//! Shell. What the journals of an earlier process hold.
+//! Shell. Recovers the WAL at startup.
 //!
-//! A loss of power may take away what was not on disk: the end of a journal, and then whatever came
-//! after it in later ones goes as well, so that what is left is what there was at one moment. Where
-//! something is missing that had been on disk, the store is damaged and is not opened.
+//! A power loss may drop the unsynced tail of a WAL file. Recovery then discards all later files
+//! too, so that the result is a prefix of the commit history. If data that had been synced is
+//! missing, the store is corrupt and is not opened.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,21 +21,18 @@ use super::memtable::Memtable;
 use crate::OpenError;
 use crate::durable_file::sync_dir;
 
-/// See the module.
 #[derive(Debug, Default)]
 pub(super) struct Recovered {
-    /// Of the journals that hold something, from the oldest to the newest.
+    /// One memtable per non-empty WAL file, oldest first.
     pub(super) memtables: Vec<Memtable>,
-    /// The newest journal that holds something.
+    /// The newest non-empty WAL file.
     pub(super) before: Before,
-    /// The last commit.
     pub(super) last: Position,
-    /// The number for the next journal.
     pub(super) next: u64,
 }
 
-/// Reads all journals, and removes those that hold nothing that counts. What is left is on disk.
-/// Tables hold the commits up to `in_tables`, and those up to `synced` were on disk once.
+/// Replays the WAL into memtables, deletes unneeded files, and syncs the rest. Commits up to
+/// `in_tables` have been flushed, and commits up to `synced` are known to have been synced.
 pub(super) fn recover(
     dir: &Path,
     in_tables: Position,
@@ -59,7 +56,7 @@ pub(super) fn recover(
     Ok(Recovered { memtables: memtables.collect(), ..recovered })
 }
 
-/// The same where commits are not applied yet: gives each of them, in the order of writing.
+/// Like [`recover`], but passes each commit to a callback in write order instead of applying it.
 pub(super) fn recover_log(
     dir: &Path,
     in_tables: Position,
@@ -82,18 +79,18 @@ pub(super) fn recover_log(
         let read = Before { number, end, is_on_disk: true };
         if end > HEAD_BYTES as u64 {
             recovered.before = read;
-            // This one follows on them, empty as they are.
+            // Keep the preceding empty files, because this file's header refers to them.
             useless.clear();
         } else {
             useless.push(number);
         }
         before = Some(read);
     }
-    // A journal may have been left behind by tables that hold all of it.
+    // The WAL may contain only old files that have already been flushed.
     recovered.last = recovered.last.max(in_tables);
     if recovered.last.index < synced.index {
         let (left, synced) = (recovered.last.index, synced.index);
-        let detail = format!("it ends at commit {left}, and all up to {synced} were on disk");
+        let detail = format!("the WAL ends at commit {left}, but commit {synced} was synced");
         let path = before.map_or(dir.to_owned(), |before| path_of(dir, before.number));
         return Err(OpenError::damaged(path, detail));
     }
@@ -101,22 +98,21 @@ pub(super) fn recover_log(
     Ok(recovered)
 }
 
-/// One of the commits in the journals.
 pub(super) struct Commit {
     pub(super) position: Position,
     pub(super) place: Place,
     pub(super) changes: Vec<Change>,
 }
 
-/// What a journal holds.
+/// The extent of a recovered WAL file.
 struct Journal {
-    /// Where its last changes end.
+    /// Offset at which its last commit ends.
     end: u64,
-    /// Its last commit, if it has one.
+    /// Position of its last commit, if any.
     last: Option<Position>,
 }
 
-/// `None` where the end of the journal before is not there.
+/// Recovers one WAL file. Returns `None` if the tail of the previous file is missing.
 fn read(
     path: &Path,
     number: u64,
@@ -130,7 +126,7 @@ fn read(
     let mut reader = match Reader::new(journal.clone(), synced) {
         Ok(reader) => reader,
         Err(HeadError::Missing) if seems_synced(&journal) => {
-            return damaged("its head is gone, and was on disk once".to_owned());
+            return damaged("the WAL header was synced but is missing".to_owned());
         }
         Err(HeadError::Missing) => {
             return Ok(Some(Journal { end: 0, last: None }));
@@ -139,7 +135,7 @@ fn read(
     };
     let Head { number: own_number, before: wanted, .. } = reader.head;
     if own_number != number {
-        return damaged(format!("it is journal {own_number}"));
+        return damaged(format!("its header belongs to WAL file {own_number}"));
     }
     let is_missing = |before: Before| {
         before.number < wanted.number
@@ -151,15 +147,15 @@ fn read(
     reader.by_ref().for_each(&mut *give);
     if reader.is_damaged() {
         let at = reader.at;
-        return damaged(format!("the commit at byte {at} is damaged, and later ones are not"));
+        return damaged(format!("the commit at byte {at} is corrupt, but later ones are valid"));
     }
     reader.write_again(path).map_err(io_error)?;
     let last = Some(reader.last).filter(|last| *last > Position::default());
     Ok(Some(Journal { end: reader.changes_end as u64, last }))
 }
 
-/// Journals after a loss may go, unless one of them says that what is lost had been on disk. The
-/// journal before them has lost it.
+/// Checks that the WAL files after a gap can be discarded. Fails if one of them shows that the
+/// missing data had been synced, and then reports the file before the gap as corrupt.
 fn check_loss(
     dir: &Path,
     later: &[u64],
@@ -172,16 +168,16 @@ fn check_loss(
         let Ok(mut reader) = Reader::new(journal.into(), synced) else { continue };
         reader.by_ref().for_each(drop);
         if reader.follows_what_was_on_disk() {
-            let detail = format!("its end is not there, and {} follows on it", path.display());
+            let detail = format!("its tail is missing, but {} depends on it", path.display());
             let path = before.map_or(path, |before| path_of(dir, before.number));
             return Err(OpenError::damaged(path, detail));
         }
     }
-    tracing::warn!(journals = ?later, "dropped what followed on writes that never came to disk");
+    tracing::warn!(files = ?later, "discarding WAL files that follow lost unsynced writes");
     Ok(())
 }
 
-/// The newest one first, so that those that are left always follow on each other.
+/// Deletes WAL files newest first, so that an interruption leaves no gap.
 fn remove(dir: &Path, numbers: &[u64]) -> io::Result<()> {
     for number in numbers.iter().rev() {
         fs::remove_file(path_of(dir, *number))?;
@@ -189,19 +185,18 @@ fn remove(dir: &Path, numbers: &[u64]) -> io::Result<()> {
     if numbers.is_empty() { Ok(()) } else { sync_dir(dir) }
 }
 
-/// Goes through the changes of a journal, up to the first frame that is not whole.
+/// Iterates over the commits of a WAL file, up to the first invalid frame.
 pub(super) struct Reader {
     pub(super) head: Head,
     journal: Bytes,
-    /// Where the next frame begins.
+    /// Offset of the next frame.
     at: usize,
-    /// Where the last changes end.
+    /// Offset at which the last commit read ends.
     changes_end: usize,
-    /// The last commit so far.
     last: Position,
-    /// How much is known to have been on disk.
+    /// The length of the file that is known to have been synced.
     on_disk: u64,
-    /// Commits up to this one were.
+    /// Commits up to this position are known to have been synced.
     synced: Position,
 }
 
@@ -212,20 +207,19 @@ impl Reader {
         Ok(Self { head, journal, at, changes_end: at, last, on_disk: 0, synced })
     }
 
-    /// Whether the journal says that everything before it was on disk.
+    /// Whether this file proves that all earlier files were synced.
     pub(super) const fn follows_what_was_on_disk(&self) -> bool {
         self.head.before.is_on_disk || self.on_disk > 0
     }
 
-    /// Whether the next frame was on disk once, by what later ones say, and is not whole.
+    /// Whether later frames prove that the invalid frame at the current offset had been synced.
     fn is_damaged(&self) -> bool {
         let rest = self.journal.get(self.at..).unwrap_or_default();
         most_on_disk(rest, &self.head) > self.at as u64
     }
 
-    /// Brings to disk what was read, from where on nobody says that it is there. It is written
-    /// again for that: after a failed fsync it may stand in the page cache alone, and count as
-    /// written.
+    /// Rewrites and syncs the commits that are not known to be durable. Syncing alone is not
+    /// enough: after a failed fsync, pages may be marked clean without having reached the disk.
     fn write_again(&self, path: &Path) -> io::Result<()> {
         let on_disk = usize::try_from(self.on_disk).unwrap_or(usize::MAX);
         match self.journal.get(on_disk..self.changes_end) {
@@ -256,7 +250,7 @@ impl Iterator for Reader {
             if has_position && position.index <= self.synced.index {
                 self.on_disk = self.at as u64;
             }
-            // Else it says only how much was on disk.
+            // Skip the empty frames of format 1, which only record the synced length.
             if has_position || !changes.is_empty() {
                 self.changes_end = self.at;
                 let place = Place { journal: self.head.number, at, n_bytes };

@@ -1,8 +1,9 @@
-//! Shell. Disk space that is kept for whatever frees space: deletions are written to the journal,
-//! and tables are merged beside those that they replace.
+//! Shell. Reserves disk space for operations that free space: deletions must be written to the WAL,
+//! and a compaction writes its output before it deletes its input.
 //!
-//! A file takes it, so that no other program on the volume can. It is removed when the volume or a
-//! quota is full, and made anew when there is space again. In between the volume counts as full.
+//! A preallocated file holds the space so that no other program can use it. The file is deleted
+//! when the volume or a quota is full, and recreated when space is available again. Until then the
+//! volume counts as full.
 
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -13,12 +14,12 @@ use rustix::fs::{FallocateFlags, fallocate, statvfs};
 
 use crate::error::is_no_space;
 
-/// With less than this left the reserve is given up before a write fails: small files outside of
-/// the engine need space, too.
+/// Below this much free space the reserve is released before any write has failed, because small
+/// files outside the engine need space too.
 const MIN_AVAILABLE_BYTES: u64 = 8 << 20;
 const FILE: &str = "RESERVE";
 
-/// See the module.
+/// The preallocated `RESERVE` file.
 pub(super) struct Reserve {
     path: PathBuf,
     n_bytes: u64,
@@ -26,7 +27,7 @@ pub(super) struct Reserve {
 }
 
 impl Reserve {
-    /// Reserves so many bytes on the volume of this directory, where it has them.
+    /// Reserves `n_bytes` on the directory's volume, if that much space is available.
     pub(super) fn open(dir: &Path, n_bytes: u64) -> io::Result<Self> {
         let path = dir.join(FILE);
         let was_held = path.try_exists()?;
@@ -38,22 +39,22 @@ impl Reserve {
         Ok(reserve)
     }
 
-    /// The space that writes may use, the reserve included.
+    /// Returns the free space including the reserve.
     pub(super) fn available_bytes(&self) -> io::Result<u64> {
         let volume = statvfs(self.path.parent().unwrap_or(&self.path))?;
         let reserved_bytes = if *self.is_held.lock() { self.n_bytes } else { 0 };
         Ok(volume.f_bavail.saturating_mul(volume.f_frsize) + reserved_bytes)
     }
 
-    /// As [`Reserve::available_bytes`], but 0 while the reserve is given up: what is available then
-    /// is not for data.
+    /// Like [`Reserve::available_bytes`], but 0 while the reserve is released, because that space
+    /// must not be used for new data.
     pub(super) fn free_bytes(&self) -> io::Result<u64> {
         let available_bytes = self.available_bytes()?;
         Ok(if *self.is_held.lock() { available_bytes } else { 0 })
     }
 
-    /// Gives the reserve up where almost nothing else is left, and takes it again where there is
-    /// space. To be called about once a second.
+    /// Releases the reserve if the volume is nearly full, and reacquires it once there is space.
+    /// Call about once per second.
     pub(super) fn maintain(&self) -> io::Result<()> {
         let available_bytes = self.available_bytes()?;
         let is_held = *self.is_held.lock();
@@ -65,7 +66,7 @@ impl Reserve {
         Ok(())
     }
 
-    /// Writes, and once more without the reserve where there was no space.
+    /// Runs a write. If it runs out of space, releases the reserve and retries once.
     pub(super) fn write<T>(&self, mut write: impl FnMut() -> io::Result<T>) -> io::Result<T> {
         match write() {
             Err(error) if is_no_space(&error) && self.give_up() => write(),
@@ -73,7 +74,7 @@ impl Reserve {
         }
     }
 
-    /// Lets whoever writes have the reserve; whether there was any.
+    /// Releases the reserve. Returns whether it was held.
     pub(super) fn give_up(&self) -> bool {
         let was_held = std::mem::take(&mut *self.is_held.lock());
         if was_held {
@@ -104,7 +105,7 @@ fn allocate(path: &Path, n_bytes: u64) -> io::Result<()> {
         return Ok(());
     }
     match fallocate(&file, FallocateFlags::empty(), 0, n_bytes).map_err(io::Error::from) {
-        // Some file systems allocate only what is written.
+        // Without fallocate, the only way to allocate blocks is to write them.
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
             io::copy(&mut io::repeat(0).take(n_bytes), &mut file).map(|_| ())
         }

@@ -1,8 +1,8 @@
-//! Shell. Values that were read from tables, each with the table that it came from.
+//! Shell. The row cache, which holds values read from SSTs together with the ID of their SST.
 //!
-//! Records lie in the order of their hashes, so the neighbours of a key that is often read are of
-//! no interest, and a cache of blocks holds mostly those. A table never changes, so a row is never
-//! wrong: a read passes it over where a newer table has the key, or its own table is gone.
+//! Records are sorted by hash, so the neighbours of a hot key are cold and would take up most of a
+//! block cache. SSTs are immutable, so rows need no invalidation: a read ignores a cached row if a
+//! newer SST has the key or the row's SST has been deleted.
 
 use std::hash::RandomState;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,22 +15,22 @@ use quick_cache::{OptionsBuilder, Weighter};
 
 use super::Table;
 
-/// What a row takes beside its key and value, about: its places in the cache, and two allocations.
+/// Approximate memory overhead of a row: its slots in the cache and two allocations.
 const ROW_BYTES: u64 = 200;
-/// A longer value is most of its block, and would push many rows out.
+/// Longer values are not cached: they fill most of their block, and would evict many rows.
 const MAX_VALUE_BYTES: usize = 16 << 10;
-/// Of a usual row. By that it is known how many evicted keys to remember.
+/// Typical row size, which determines how many evicted keys the cache remembers.
 const USUAL_BYTES: u64 = 1_024;
-/// A full cache takes one of so many new keys. One that is often read soon has its turn, and reads
-/// of far more keys than fit seldom pay for an eviction.
+/// A full cache admits one in this many new keys. Hot keys are still admitted quickly, while a
+/// working set much larger than the cache rarely pays for evictions.
 const ADMISSION: u64 = 16;
 
-/// A key that is looked for in a tree.
+/// A key to look up in a column family.
 #[derive(Clone, Copy)]
 pub(super) struct Lookup<'a> {
     tree: Table,
     pub(super) key: &'a [u8],
-    /// As the filters of tables take it.
+    /// The key's hash for the Bloom filters of SSTs.
     pub(super) hash: u64,
 }
 
@@ -44,14 +44,13 @@ impl<'a> Lookup<'a> {
     }
 }
 
-/// See the module.
 pub(super) struct RowCache {
     rows: Cache<Place, Row, ByBytes, RandomState>,
-    /// New keys that found it full.
+    /// Number of new keys offered while the cache was full.
     n_candidates: AtomicU64,
 }
 
-/// The tree, and the hash of the key.
+/// The column family and the key's hash.
 type Place = (u8, u64);
 
 #[derive(Clone)]
@@ -76,7 +75,7 @@ impl RowCache {
         let options = OptionsBuilder::new()
             .weight_capacity(max_bytes)
             .estimated_items_capacity(usize::try_from(max_bytes / USUAL_BYTES).unwrap_or(0))
-            // Nearly all reads are the data thread's.
+            // Nearly all reads come from the data thread.
             .shards(1)
             .build()
             .expect("both capacities are given");
@@ -85,7 +84,7 @@ impl RowCache {
         Self { rows, n_candidates: AtomicU64::new(0) }
     }
 
-    /// A table that has the key, and the value there.
+    /// Returns the cached value and the ID of the SST that it was read from.
     pub(super) fn get(&self, lookup: Lookup<'_>) -> Option<(TableId, Bytes)> {
         let Row { source, n_key_bytes, mut bytes } = self.rows.get(&lookup.place())?;
         (bytes.get(..n_key_bytes) == Some(lookup.key)).then(|| {
@@ -94,7 +93,7 @@ impl RowCache {
         })
     }
 
-    /// May keep what was found in a table. Answers a copy: a part of a block keeps all of it.
+    /// Offers a value to the cache. Returns a copy, because a slice would pin its entire block.
     pub(super) fn offer(&self, lookup: Lookup<'_>, source: TableId, value: &[u8]) -> Bytes {
         let n_key_bytes = lookup.key.len();
         if value.len() > MAX_VALUE_BYTES || !self.admits(lookup, n_key_bytes + value.len()) {
@@ -124,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn a_row_is_found_by_its_own_key_and_tree_alone() {
+    fn a_row_matches_only_its_own_key_and_column_family() {
         let (cache, key) = (RowCache::new(MAX_BYTES), record(b"key"));
         assert_eq!(cache.offer(key, 7, b"value"), "value");
         assert_eq!(cache.get(key), Some((7, "value".into())));
@@ -135,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_value_is_not_kept() {
+    fn long_values_are_not_cached() {
         for (n_bytes, is_kept) in [(MAX_VALUE_BYTES, true), (MAX_VALUE_BYTES + 1, false)] {
             let cache = RowCache::new(MAX_BYTES);
             assert_eq!(cache.offer(record(b"key"), 7, &vec![1; n_bytes]).len(), n_bytes);
@@ -144,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_cache_stays_bounded_takes_few_new_keys_and_renews_those_that_it_has() {
+    fn a_full_cache_stays_bounded_admits_few_new_keys_and_updates_existing_ones() {
         let cache = RowCache::new(MAX_BYTES);
         let keeps = |key: u64, source| {
             let key = key.to_be_bytes();

@@ -1,5 +1,6 @@
-//! Shell. Reads of sorted tables that wait for nobody who changes a tree's list of them: a tree
-//! locks that list until a new one is on disk, for as long as several fsyncs take.
+//! Shell. Snapshots of a tree's SST list, which keep reads from blocking on flushes and
+//! compactions. lsm-tree locks its own list until the new manifest is durable, which takes several
+//! fsyncs.
 
 use std::ops::Bound;
 use std::path::Path;
@@ -16,24 +17,22 @@ use super::merge::{Entry, Source};
 use super::row_cache::{Lookup, RowCache};
 use crate::StoreError;
 
-/// A read sees everything; and nobody needs older lists of tables, as a scan holds its own.
+/// Reads see all entries, and lsm-tree need not retain old versions: scans pin their own SSTs.
 pub(super) const NEWEST: SeqNo = SeqNo::MAX;
-/// Between two looks whether a read is over.
+/// Poll interval while waiting for readers to release an old snapshot.
 const READ_WAIT: Duration = Duration::from_millis(1);
 
-/// A tree, and its tables as they were at the last [`Tree::renew`].
+/// An LSM tree and the snapshot of its SSTs taken at the last [`Tree::renew`].
 pub(super) struct Tree {
     pub(super) lsm: AnyTree,
     tables: RwLock<Arc<TableList>>,
 }
 
-/// The tables that a tree had at some moment.
 pub(super) struct TableList {
-    /// The higher, the newer.
+    /// The manifest number, which increases with each change.
     number: u64,
-    /// From the newest to the oldest; the tables of one run follow each other.
+    /// Sorted runs, newest first. The SSTs within a run do not overlap.
     runs: Vec<Vec<lsm_tree::Table>>,
-    /// How many of the runs overlap.
     pub(super) n_unsorted: usize,
     pub(super) n_bytes: u64,
 }
@@ -43,7 +42,7 @@ impl Tree {
         Self { tables: RwLock::new(Arc::new(TableList::now(&lsm))), lsm }
     }
 
-    /// Follows the tree after a change. Several threads may do so at a time.
+    /// Updates the snapshot after the tree has changed. May be called concurrently.
     pub(super) fn renew(&self) {
         let mut other = Arc::new(TableList::now(&self.lsm));
         let mut current = self.tables.write();
@@ -51,14 +50,13 @@ impl Tree {
             std::mem::swap(&mut *current, &mut other);
         }
         drop(current);
-        // With the last handle go the files of tables that are in no list any more. That takes a
-        // while, which is not to be a reader's.
+        // Dropping the last handle deletes obsolete SST files. That is slow, so make sure that it
+        // happens on this thread and not in a reader.
         while Arc::strong_count(&other) > 1 {
             sleep(READ_WAIT);
         }
     }
 
-    /// The newest list.
     pub(super) fn tables(&self) -> Arc<TableList> {
         Arc::clone(&self.tables.read())
     }
@@ -83,7 +81,7 @@ impl TableList {
         }
     }
 
-    /// The newest value of a key; `None` where it has none, or a tombstone.
+    /// Returns the newest value of a key, or `None` if the key is absent or deleted.
     pub(super) fn get(
         &self,
         lookup: Lookup<'_>,
@@ -106,8 +104,8 @@ impl TableList {
         Ok(None)
     }
 
-    /// What lies between the bounds, from the newest to the oldest. Keys may be kept; a value keeps
-    /// the block that it was read from.
+    /// Returns an iterator for each run that overlaps the range, newest first. Keys are copied, but
+    /// each value pins the block that it was read from.
     pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
         let range = (from.map(Slice::from), to.map(Slice::from));
         let lowest = match from {
@@ -130,8 +128,8 @@ impl TableList {
     }
 }
 
-/// Of tables that follow each other. The file of a table goes with the last handle on it, and its
-/// entries have none themselves.
+/// Iterates over a sorted run. The closure owns each SST's handle, because lsm-tree's iterator
+/// alone would not keep the file from being deleted.
 fn scan_run(tables: Vec<lsm_tree::Table>, range: (Bound<Slice>, Bound<Slice>)) -> Source {
     Box::new(tables.into_iter().flat_map(move |table| {
         table.range(range.clone()).map(move |entry| -> Result<Entry, StoreError> {
@@ -169,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn a_read_does_not_wait_while_the_list_is_locked() {
+    fn a_read_does_not_block_while_the_manifest_is_locked() {
         let dir = tempfile::tempdir().unwrap();
         let counter = SequenceNumberCounter::default;
         let tree = Config::new(dir.path(), counter(), counter()).open().unwrap();

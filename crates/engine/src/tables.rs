@@ -1,7 +1,8 @@
-//! Shell. The sorted tables on disk: how the trees of lsm-tree 3.1 change.
+//! Shell. Flushes and compacts the SSTs, using one lsm-tree 3.1 tree per column family.
 //!
-//! Its own memtables stay empty: ours are written out as tables directly. A strategy cannot tell
-//! that it found nothing to compact, so the number of a tree's list of tables is watched.
+//! The library's memtables stay empty, because the engine flushes its own directly to SSTs. A
+//! compaction strategy does not report whether it did anything, so this module compares the tree's
+//! manifest number before and after.
 
 mod blocks;
 mod estimate;
@@ -39,30 +40,31 @@ use crate::{OpenError, StoreConfig, StoreError};
 pub(super) use rewrite::Pass;
 use rewrite::Rewritten;
 
-/// How many tables are held open, over all trees.
+/// Limit on open SST files across all trees.
 const MAX_OPEN_TABLES: usize = 512;
-/// So many new tables are merged into the sorted ones at once. The more, the fewer times a record
-/// is written anew, and the more filters a read asks.
+/// Number of level 0 SSTs that triggers a compaction. A higher value lowers write amplification,
+/// but reads must check more Bloom filters.
 const MIN_UNSORTED: u8 = 8;
-/// The same while tables are written in haste, two of a memtable.
+/// The level 0 trigger during parallel flushes, which write two SSTs per memtable.
 const MIN_UNSORTED_IN_HASTE: u8 = 16;
-/// How much larger new tables are when space is reclaimed. With the usual size they stay below that
-/// at which lsm-tree begins another one.
+/// Multiplies the target SST size while reclaiming space. With the default memtable size, the
+/// result stays below the size at which lsm-tree splits an SST.
 const RECLAIMED_TABLE_FACTOR: u8 = 3;
-/// Tables of up to this many memtables are merged all at once to collect garbage. That takes about
-/// as long as the largest regular compaction, for which writes already allow.
+/// Garbage collection uses a full compaction if the SSTs total at most this many memtables. That
+/// takes about as long as the largest regular compaction, which writes already tolerate.
 const MAX_MERGED_MEMTABLES: u64 = 32;
-/// So many entries are worth a second thread.
+/// Minimum number of entries for which a flush uses a second thread.
 const MIN_SHARED: usize = 1_000;
 
-/// A tree for each [`Table`].
+/// The SSTs of the engine, in one tree per [`Table`].
 pub(super) struct Tables {
     trees: [Tree; Table::ALL.len()],
     rows: RowCache,
-    /// Counts what is written out: of a key in several tables the highest number is the newest.
+    /// Assigns a sequence number to each flush. For a given key, the highest number wins.
     numbers: SequenceNumberCounter,
     table_bytes: u64,
-    /// Shared by who writes tables; who removes what a failed write left is alone.
+    /// Held shared while writing SSTs, and exclusively by operations that need a stable set of
+    /// files.
     writing: RwLock<()>,
     n_compactions: AtomicU64,
 }
@@ -77,7 +79,7 @@ impl Tables {
         let open = |table: Table| {
             let dir = dir.join(table.dir());
             let files = TreeFiles::check(&dir)?;
-            // Each read asks the filters of all new tables, but of one table for each older level.
+            // A read checks every filter in level 0, but only one filter in each deeper level.
             let filters = [
                 BloomConstructionPolicy::FalsePositiveRate(0.000_1),
                 BloomConstructionPolicy::BitsPerKey(10.0),
@@ -95,7 +97,7 @@ impl Tables {
             [open(Table::Records)?, open(Table::Expiry)?, open(Table::Meta)?, open(Table::Heads)?];
         let highest = trees.iter().filter_map(|tree| tree.lsm.get_highest_persisted_seqno()).max();
         numbers.fetch_max(highest.map_or(1, |highest| highest + 1));
-        // Small tables, so that one compaction is small.
+        // Small SSTs keep each compaction short.
         let (table_bytes, writing) = (config.memtable_bytes, RwLock::default());
         Ok(Self { trees, rows, numbers, table_bytes, writing, n_compactions: AtomicU64::new(0) })
     }
@@ -104,16 +106,17 @@ impl Tables {
         self.trees[table as usize].tables().get(Lookup::new(table, key), &self.rows)
     }
 
-    /// See [`TableList::scan`](super::table_list::TableList::scan).
+    /// Returns an iterator for each sorted run that overlaps the range, newest first.
     pub(super) fn scan(&self, table: Table, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Vec<Source> {
         self.trees[table as usize].tables().scan(from, to)
     }
 
-    /// Writes a memtable that is not changed any more; on disk after this. In haste two threads
-    /// write, each a half: one has the processor while the other waits for the disk.
+    /// Durably flushes an immutable memtable. In parallel mode two threads write half each, so that
+    /// one can use the CPU while the other waits for the disk.
     pub(super) fn write_out(&self, memtable: &Memtable, in_haste: bool) -> Result<(), StoreError> {
         self.write(|| {
-            // The last one says up to which commit all of them are complete.
+            // Metadata goes last, because it records the position up to which all trees are
+            // flushed.
             for table in [Table::Records, Table::Expiry, Table::Heads, Table::Meta] {
                 let (tree, number) = (&self.trees[table as usize], self.numbers.next());
                 let tables = memtable.with_entries(table, |entries| {
@@ -132,17 +135,17 @@ impl Tables {
         })
     }
 
-    /// One compaction in each tree that needs one; whether there was any.
+    /// Runs one compaction in each tree that needs it. Returns whether any ran.
     pub(super) fn compact(&self, in_haste: bool) -> Result<bool, StoreError> {
         let min_unsorted = if in_haste { MIN_UNSORTED_IN_HASTE } else { MIN_UNSORTED };
         let strategy = Leveled::default().with_table_target_size(self.table_bytes);
         self.compact_with(&strategy.with_l0_threshold(min_unsorted))
     }
 
-    /// A step towards tables without what was deleted or overwritten; `false` once a pass is done.
+    /// Runs one step of reclaiming deleted and overwritten data. Returns `false` when done.
     pub(super) fn reclaim(&self, pass: &mut Pass) -> Result<bool, StoreError> {
-        // New tables first, even one. A larger size of tables lets what the next level holds count
-        // as little beside them; the levels after that keep their size.
+        // Compact level 0 first, even if it has a single SST. The larger target size makes the next
+        // level score low in comparison; the ratio keeps the size of deeper levels unchanged.
         let ratio = 10.0 * f32::from(MIN_UNSORTED) / f32::from(RECLAIMED_TABLE_FACTOR);
         let new_tables = Leveled::default()
             .with_table_target_size(u64::from(RECLAIMED_TABLE_FACTOR) * self.table_bytes)
@@ -153,15 +156,15 @@ impl Tables {
         }
         let rewritten = self.rewrite_next(pass)?;
         if rewritten == Rewritten::Mergeable {
-            // No level is too small to be merged into the next one.
+            // With a threshold of 0, even the smallest level is merged into the next one.
             let all = Leveled::default().with_table_target_size(self.table_bytes);
             self.compact_with(&all.with_l0_threshold(0))?;
         }
         Ok(rewritten != Rewritten::End)
     }
 
-    /// A step towards tables without garbage; `false` once there is nothing more to do. The step
-    /// writes at most `max_bytes`, or as much as a regular compaction.
+    /// Runs one step of garbage collection, which writes at most `max_bytes` or as much as a
+    /// regular compaction. Returns `false` when done.
     pub(super) fn collect(&self, pass: &mut Pass, max_bytes: u64) -> Result<bool, StoreError> {
         if self.n_bytes() <= max_bytes.min(MAX_MERGED_MEMTABLES * self.table_bytes) {
             self.compact_each(|tree| match tree.table_count() {
@@ -185,8 +188,9 @@ impl Tables {
         Ok(was_draining || pass.is_draining)
     }
 
-    /// Merges new tables into the first sorted level; whether there were any. Leveled compaction
-    /// does not get to them while it prefers a level in which it then finds nothing to merge.
+    /// Compacts level 0 into the next non-empty level, and returns whether anything changed.
+    /// Leveled compaction can starve level 0 by choosing a level in which it finds nothing to
+    /// merge.
     fn merge_unsorted(&self) -> Result<bool, StoreError> {
         self.compact_each(|tree| {
             let mut used = (0..u8::MAX)
@@ -194,7 +198,7 @@ impl Tables {
                 .filter(|(_, n_tables)| *n_tables > 0)
                 .map(|(level, _)| level);
             match (used.next(), used.next(), used.next()) {
-                // With a level below it, so that this never rewrites the whole tree.
+                // Require a deeper level, so that this never rewrites the whole tree.
                 (Some(0), Some(first), Some(_)) => {
                     tree.compact(Arc::new(PullDown(0, first)), NEWEST)
                 }
@@ -203,7 +207,7 @@ impl Tables {
         })
     }
 
-    /// Whether any tree has other tables after this.
+    /// Runs `strategy` once in each tree. Returns whether any tree changed.
     fn compact_with(&self, strategy: &Leveled) -> Result<bool, StoreError> {
         self.compact_each(|tree| {
             close_gaps(tree)?;
@@ -211,7 +215,7 @@ impl Tables {
         })
     }
 
-    /// Runs a compaction in each tree; whether any has other tables after this.
+    /// Calls `compact` on each tree. Returns whether any tree changed.
     fn compact_each(
         &self,
         compact: impl Fn(&AnyTree) -> lsm_tree::Result<()>,
@@ -233,12 +237,13 @@ impl Tables {
         Ok(has_changed)
     }
 
-    /// Merges the new tables of each tree that has so many, and none of the sorted ones: where one
-    /// of these cannot be read, no other compaction gets past it. Whether there were any.
+    /// Merges the level 0 runs of each tree that has at least `min_unsorted` of them. This leaves
+    /// deeper levels alone, so it works even if one of their SSTs is unreadable. Returns whether
+    /// any tree changed.
     pub(super) fn merge_new(&self, min_unsorted: usize) -> Result<bool, StoreError> {
         let mut has_changed = false;
         for tree in &self.trees {
-            // What came meanwhile would count as older.
+            // Exclude flushes, whose output would be ordered as older than the merged run.
             let is_merged = self.compact_alone(tree, || {
                 let has_many = tree.tables().n_unsorted >= min_unsorted;
                 if has_many {
@@ -255,9 +260,9 @@ impl Tables {
         Ok(has_changed)
     }
 
-    /// Writes tables. A failure leaves some that no list knows; they are removed, as they take
-    /// space that may be what was missing. Where a compaction ended meanwhile the next start does
-    /// that: a scan may still read tables that came and went.
+    /// Runs an operation that writes SSTs. If it fails, deletes its orphaned files, since it may
+    /// have run out of space. If a compaction finished concurrently, cleanup is left to the next
+    /// startup, because a scan may still be reading new SSTs that are already obsolete.
     fn write<T>(&self, write: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
         let n_compactions = self.n_compactions.load(Ordering::Relaxed);
         let first = self.next_table_ids();
@@ -274,7 +279,7 @@ impl Tables {
         written
     }
 
-    /// Changes the tables of a tree while nobody else writes any.
+    /// Runs a compaction while no other thread writes SSTs.
     fn compact_alone<T>(
         &self,
         tree: &Tree,
@@ -290,23 +295,23 @@ impl Tables {
         compacted.map_err(|error| compaction_error(tree, error.into()))
     }
 
-    /// Stops the store where the disk has another list of tables than a tree goes by: a list is in
-    /// its place there before the last sync of it, which may fail. To go on would remove tables
-    /// that it names. Nobody may be writing any.
+    /// Stops the store if a tree's manifest on disk differs from the one in memory. That happens if
+    /// a new manifest is installed and its final sync fails; continuing would delete SSTs that it
+    /// references. No other thread may be writing SSTs.
     fn require_lists(&self, failure: &dyn Display) -> Result<(), StoreError> {
         let is_on_disk = |tree: &Tree| is_newest_list(tree.path(), tree.lsm.current_version().id());
         if self.trees.iter().all(is_on_disk) {
             return Ok(());
         }
-        Err(StoreError::Stopped(format!("a list of tables was not synced: {failure}")))
+        Err(StoreError::Stopped(format!("cannot sync a manifest: {failure}")))
     }
 
     fn next_table_ids(&self) -> [TableId; Table::ALL.len()] {
         self.trees.each_ref().map(|tree| tree.lsm.next_table_id())
     }
 
-    /// Removes the files of tables from these ids on that are in no list. Nobody may be writing
-    /// any.
+    /// Deletes the SST files with IDs from `first` on that the current manifest does not reference.
+    /// No other thread may be writing SSTs.
     fn remove_unlisted(&self, first: [TableId; Table::ALL.len()]) {
         for (tree, first) in self.trees.iter().zip(first) {
             let list = tree.lsm.current_version();
@@ -317,13 +322,13 @@ impl Tables {
         }
     }
 
-    /// The files of all trees at one moment. Waits for whoever writes tables.
+    /// Takes a checkpoint of all trees, after waiting for running flushes and compactions.
     pub(super) fn checkpoint(&self) -> std::io::Result<Checkpoint> {
         let _alone = self.writing.write();
         Checkpoint::of(Table::ALL.into_iter().zip(&self.trees))
     }
 
-    /// The most tables of any tree that a read has to look at one after the other.
+    /// Returns the largest number of level 0 runs in any tree.
     pub(super) fn n_unsorted(&self) -> usize {
         self.trees.iter().map(|tree| tree.tables().n_unsorted).max().unwrap_or_default()
     }
@@ -347,7 +352,7 @@ fn close_gaps(tree: &AnyTree) -> lsm_tree::Result<()> {
     }
 }
 
-/// Writes entries, which come in order, as tables that the tree does not know yet.
+/// Writes sorted entries to new SSTs without registering them with the tree.
 fn write_tables<'a>(
     tree: &AnyTree,
     entries: impl IntoIterator<Item = (&'a Key, &'a Option<Box<[u8]>>)>,
@@ -369,7 +374,7 @@ fn write_tables<'a>(
     Ok(written.map(|(tables, _)| tables).unwrap_or_default())
 }
 
-/// As [`write_tables`], by two threads.
+/// Like [`write_tables`], but splits the entries between two threads.
 fn write_halves(
     tree: &AnyTree,
     entries: &Entries,
@@ -388,15 +393,15 @@ fn write_halves(
     })
 }
 
-/// Why a compaction failed. What it read is still there, and nobody needs what it wrote; so it may
-/// go on later, unless it began a new list of tables: nobody knows then which one is on disk. No
-/// other tables may be written meanwhile.
+/// Classifies a compaction failure. Its input is intact and its output is not needed, so it can be
+/// retried later, unless it had started a new manifest: then it is unknown which one is on disk. No
+/// other thread may be writing SSTs.
 fn compaction_error(tree: &Tree, error: StoreError) -> StoreError {
     let next_list = format!("v{}", tree.lsm.current_version().id() + 1);
     if error.is_no_space() || tree.path().join(next_list).exists() {
         return error;
     }
-    let detail = format!("its tables could not be merged: {error}");
+    let detail = format!("compaction failed: {error}");
     StoreError::Unreadable { path: tree.path().to_owned(), detail }
 }
 
@@ -406,7 +411,7 @@ mod tests {
     use crate::{Change, Durability};
 
     #[test]
-    fn a_write_that_fails_leaves_no_tables_but_those_that_a_list_on_disk_may_name() {
+    fn a_failed_write_deletes_its_ssts_unless_a_manifest_may_reference_them() {
         let dir = tempfile::tempdir().unwrap();
         let tables = Tables::open(dir.path(), StoreConfig::small(Durability::Always)).unwrap();
         let memtable = Memtable::new(0);
@@ -426,7 +431,7 @@ mod tests {
         assert!(fail(&|| ()).is_no_space());
         assert_eq!(n_files(), 1);
         assert!(tables.get(Table::Records, b"key").unwrap().is_some());
-        // As if a new list had come to its place and the sync after that had failed.
+        // Simulate a new manifest that was installed but whose final sync failed.
         let current = dir.path().join("1/current");
         let stopped = fail(&|| {
             let mut pointer = std::fs::read(&current).unwrap();

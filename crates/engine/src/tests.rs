@@ -1,4 +1,4 @@
-//! Tests of the engine on disk.
+//! Tests of the on-disk engine, and their shared fixtures.
 
 mod failure;
 mod frame;
@@ -25,7 +25,7 @@ use super::tables::Tables;
 use super::*;
 use crate::{Durability, OnFailure, OpenError, StoreConfig};
 
-/// Sizes at which a few writes fill a memtable.
+/// A configuration in which a few writes fill a memtable.
 const SMALL: StoreConfig = StoreConfig {
     cache_bytes: 1 << 20,
     memtable_bytes: 20_000,
@@ -35,7 +35,7 @@ const SMALL: StoreConfig = StoreConfig {
 };
 
 fn try_open(dir: &Path) -> Result<DiskEngine, OpenError> {
-    // Whoever commits next is told too.
+    // The next commit returns the error too, so printing it is enough.
     let on_failure: OnFailure = Arc::new(|error| eprintln!("{error}"));
     DiskEngine::open(dir, SMALL, &on_failure)
 }
@@ -52,7 +52,7 @@ fn new_engine() -> (TempDir, DiskEngine) {
 
 fn refusal(dir: &Path) -> String {
     match try_open(dir) {
-        Ok(_) => panic!("it was opened"),
+        Ok(_) => panic!("the corrupt store was opened"),
         Err(error @ OpenError::Corrupt { .. }) => error.to_string(),
         Err(error) => panic!("{error}"),
     }
@@ -66,7 +66,6 @@ fn remove(key: &str) -> Change {
     Change::Remove(Table::Records, key.to_owned().into())
 }
 
-/// All records as text.
 fn all(engine: &DiskEngine) -> Vec<(String, String)> {
     let text = |bytes: Bytes| String::from_utf8(bytes.to_vec()).unwrap();
     let entries = engine.scan(Table::Records, Bound::Unbounded, Bound::Unbounded);
@@ -79,7 +78,7 @@ fn new_tables() -> (TempDir, Tables) {
     (dir, tables)
 }
 
-/// As a memtable of its own.
+/// Flushes the changes as one memtable.
 fn write_out(tables: &Tables, changes: &[Change]) {
     let memtable = Memtable::new(0);
     memtable.apply(changes);
@@ -90,7 +89,7 @@ fn all_of(tables: &Tables) -> impl Iterator<Item = (Bytes, Bytes)> + use<> {
     merge(tables.scan(Table::Records, Bound::Unbounded, Bound::Unbounded)).map(Result::unwrap)
 }
 
-/// The tables of records from the oldest to the newest.
+/// Lists the SST files of the records tree, oldest first.
 fn table_files(dir: &Path) -> Vec<PathBuf> {
     let files = fs::read_dir(dir.join("1/tables")).unwrap().map(|entry| entry.unwrap().path());
     let mut tables: Vec<_> = files.collect();
@@ -98,15 +97,15 @@ fn table_files(dir: &Path) -> Vec<PathBuf> {
     tables
 }
 
-/// Of journals and tables.
+/// Returns the total size of the WAL files and record SSTs.
 fn disk_bytes(dir: &Path) -> u64 {
     let journals = numbers(dir).unwrap().into_iter().map(|number| path_of(dir, number));
-    // What is gone by now takes nothing.
+    // Skip files that were deleted concurrently.
     let files = journals.chain(table_files(dir)).filter_map(|path| fs::metadata(path).ok());
     files.map(|file| file.len()).sum()
 }
 
-/// Whether it comes to that.
+/// Polls a condition for up to ten seconds. Returns whether it became true.
 fn comes_true(mut is_so: impl FnMut() -> bool) -> bool {
     let deadline = Instant::now() + Duration::from_secs(10);
     while !is_so() {

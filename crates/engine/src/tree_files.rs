@@ -1,15 +1,15 @@
-//! Shell. The files of a tree, checked before lsm-tree goes by what they say.
+//! Shell. Validates the files of a tree before lsm-tree opens them.
 //!
-//! It checks a block of a table whenever it reads one. But it takes its list of tables as it is,
-//! though `current` holds a checksum of that file; and how long a table's directory of sections is,
-//! before it checks that. What it finds damaged it does not name.
+//! lsm-tree verifies every SST block that it reads, but it ignores the manifest checksum in
+//! `current`, trusts the length of an SST's table of contents (TOC) before verifying it, and does
+//! not report which file is corrupt.
 //!
-//! Forms, numbers little-endian: `current` is the number of the list `vN` (8), its checksum (16),
-//! and 0. Lists and tables are sections, a directory of them, and a trailer: `SFA!`, 1, 0, the
-//! directory's checksum (16), where it begins (8), and its length (8). The directory is `TOC!`, how
-//! many sections (4), and of each where it begins (8), its length (8), the length of its name (2)
-//! and that. A list's section `tables` has the count of levels (1), of each that of runs (1), of
-//! each that of tables (4), of each the number (8) and 25 more bytes.
+//! Integers are little-endian; sizes below are in bytes. `current` holds the number of the manifest
+//! `vN` (8), its checksum (16), and 0. Manifests and SSTs consist of sections, a TOC, and a
+//! trailer. The trailer is `SFA!`, 1, 0, and the TOC's checksum (16), offset (8) and length (8).
+//! The TOC is `TOC!`, the section count (4), and each section's offset (8), length (8), name length
+//! (2) and name. A manifest's `tables` section nests the level count (1), the run count per level
+//! (1), the SST count per run (4), and each SST's ID (8) with 25 further bytes.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -26,31 +26,32 @@ use super::Table;
 use super::lsm_error::describe;
 use crate::OpenError;
 
-/// Names the newest list of tables.
+/// The file that points to the current manifest.
 pub(super) const CURRENT_FILE: &str = "current";
-/// Files whose names begin so are passed over by lsm-tree.
+/// lsm-tree ignores files with this prefix.
 const PASSED_OVER: &str = "._";
 const TRAILER_BYTES: usize = 38;
-/// Of what a list says of a table, behind its number.
+/// Size of an SST's manifest entry, excluding its ID.
 const ENTRY_REST_BYTES: usize = 25;
 
-/// The tables that a tree's newest list names, from the newest to the oldest.
+/// The paths of the SSTs in a tree's current manifest, newest first.
 pub(super) struct TreeFiles(Vec<PathBuf>);
 
-/// Refuses a directory where one of these trees is missing, which would be made anew and empty.
+/// Fails if the tree of one of these column families is missing, since lsm-tree would silently
+/// recreate it empty.
 pub fn require_tables(dir: &Path, tables: &[Table]) -> Result<(), OpenError> {
     for table in tables {
         let path = dir.join(table.dir());
         let current = path.join(CURRENT_FILE);
         if !exists(&current)? {
-            return Err(OpenError::damaged(path, format!("its file {CURRENT_FILE} is gone")));
+            return Err(OpenError::damaged(path, format!("file {CURRENT_FILE} is missing")));
         }
     }
     Ok(())
 }
 
 impl TreeFiles {
-    /// Reads a tree's list and the directory of each of its tables. A new tree has none.
+    /// Verifies a tree's manifest and the TOC of each SST. A tree that does not exist yet is valid.
     pub(super) fn check(tree: &Path) -> Result<Self, OpenError> {
         let current = tree.join(CURRENT_FILE);
         if !exists(&current)? {
@@ -58,36 +59,36 @@ impl TreeFiles {
         }
         let pointer = fs::read(&current).map_err(|error| open_error(&current, error))?;
         let (number, checksum) = parse_current(&pointer)
-            .ok_or_else(|| OpenError::damaged(&current, "it names no list of tables"))?;
+            .ok_or_else(|| OpenError::damaged(&current, "invalid manifest pointer"))?;
         let path = tree.join(format!("v{number}"));
         let list = fs::read(&path).map_err(|error| match error.kind() {
             ErrorKind::NotFound => {
-                let detail = format!("{} names it, and it is gone", current.display());
+                let detail = format!("the file is missing, but {} refers to it", current.display());
                 OpenError::damaged(&path, detail)
             }
             _ => OpenError::from_io(&path, error),
         })?;
         if checksum_of(&list) != checksum {
-            let detail = format!("it has not the checksum that {} says", current.display());
+            let detail = format!("its checksum differs from the one in {}", current.display());
             return Err(OpenError::damaged(path, detail));
         }
         let numbers = section(&list, b"tables").and_then(parse_tables);
         let numbers =
-            numbers.ok_or_else(|| OpenError::damaged(&path, "it has a form that is not known"))?;
+            numbers.ok_or_else(|| OpenError::damaged(&path, "unknown manifest format"))?;
         let dir = tree.join(TABLES_FOLDER);
         set_strangers_aside(&dir).map_err(|error| open_error(&dir, error))?;
         let tables: Vec<_> = numbers.iter().map(|number| dir.join(number.to_string())).collect();
         for table in &tables {
             let is_whole = has_whole_directory(table).map_err(|error| open_error(table, error))?;
             if !is_whole {
-                let detail = "its directory of sections is not as it was written";
+                let detail = "its table of contents is corrupt";
                 return Err(OpenError::damaged(table, detail));
             }
         }
         Ok(Self(tables))
     }
 
-    /// Which file lsm-tree could not open.
+    /// Attributes an error from opening the tree to a specific SST, if possible.
     pub(super) fn blame(&self, tree: &Path, error: lsm_tree::Error) -> OpenError {
         let cache = Arc::new(Cache::with_capacity_bytes(0));
         let open = |path: &Path| {
@@ -102,7 +103,7 @@ impl TreeFiles {
     }
 }
 
-/// Whether the directory of a file's sections is the one that was written.
+/// Verifies the location and checksum of a file's TOC.
 fn has_whole_directory(path: &Path) -> io::Result<bool> {
     let file = File::open(path)?;
     let trailer_at = file.metadata()?.len().saturating_sub(TRAILER_BYTES as u64);
@@ -117,8 +118,8 @@ fn has_whole_directory(path: &Path) -> io::Result<bool> {
     Ok(checksum_of(&directory) == trailer.checksum)
 }
 
-/// Files that a desktop, a network file system or a person left among the tables make lsm-tree
-/// refuse the tree. They stay, under a name that it passes over.
+/// Renames stray files among the SSTs so that lsm-tree ignores them instead of rejecting the tree.
+/// Desktops, network file systems and users may leave such files.
 fn set_strangers_aside(tables: &Path) -> io::Result<()> {
     for entry in fs::read_dir(tables)? {
         let entry = entry?;
@@ -131,7 +132,7 @@ fn set_strangers_aside(tables: &Path) -> io::Result<()> {
         }
         let aside = tables.join(format!("{PASSED_OVER}{name}"));
         tracing::warn!(path = %entry.path().display(), now = %aside.display(),
-            "a file that is no table was renamed");
+            "renaming a stray file in the SST directory");
         fs::rename(entry.path(), aside)?;
     }
     Ok(())
@@ -154,7 +155,7 @@ impl Trailer {
     }
 }
 
-/// Whether the newest list of a tree on disk is the one with this number.
+/// Whether the tree's `current` file points to manifest `number`.
 pub(super) fn is_newest_list(tree: &Path, number: u64) -> bool {
     let pointer = fs::read(tree.join(CURRENT_FILE)).unwrap_or_default();
     parse_current(&pointer).is_some_and(|(newest, _)| newest == number)
@@ -165,7 +166,7 @@ fn parse_current(mut bytes: &[u8]) -> Option<(u64, u128)> {
     (bytes == [0]).then_some((number, checksum))
 }
 
-/// A section of a file that is whole.
+/// Returns a named section of a file whose checksum has been verified.
 fn section<'a>(file: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     let at = file.len().checked_sub(TRAILER_BYTES)?;
     let trailer = Trailer::parse(file.get(at..)?)?;
@@ -196,10 +197,10 @@ fn parse_tables(mut section: &[u8]) -> Option<Vec<u64>> {
     Some(numbers)
 }
 
-/// XXH3 with 128 bits.
+/// Computes the 128-bit XXH3 hash.
 fn checksum_of(bytes: &[u8]) -> u128 {
     let mut writer = ChecksummedWriter::new(io::sink());
-    // That takes everything.
+    // Writing to a sink cannot fail.
     let _ = writer.write_all(bytes);
     writer.checksum().into_u128()
 }
@@ -208,11 +209,11 @@ fn exists(path: &Path) -> Result<bool, OpenError> {
     path.try_exists().map_err(|error| OpenError::from_io(path, error))
 }
 
-/// Of a file that has to be there.
+/// Converts an I/O error on a required file. A missing or truncated file counts as corruption.
 fn open_error(path: &Path, error: io::Error) -> OpenError {
     match error.kind() {
-        ErrorKind::NotFound => OpenError::damaged(path, "it is gone"),
-        ErrorKind::UnexpectedEof => OpenError::damaged(path, "it is cut short"),
+        ErrorKind::NotFound => OpenError::damaged(path, "the file is missing"),
+        ErrorKind::UnexpectedEof => OpenError::damaged(path, "the file is truncated"),
         _ => OpenError::from_io(path, error),
     }
 }

@@ -1,5 +1,5 @@
-//! Shell. Applies the records of a handoff. Each piece is compared and written while nobody else
-//! commits, so a newer write is never undone.
+//! Shell. Applies the records received in a handoff. Each chunk is compared and written under the
+//! commit lock, so a newer write is never overwritten.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,26 +14,27 @@ use super::record::RecordHead;
 use super::records::Records;
 use super::{Op, RecordKey, Store, StoreError};
 
-/// Records changed by one commit; other writers wait that long. After each one whoever else wants
-/// the processor may have it.
+/// Maximum number of records per commit, which limits how long other writers wait. The thread
+/// yields after each commit.
 const MAX_CHANGED: usize = 64;
 
-/// What applying records has done.
+/// Statistics of applying handoff records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Applied {
-    /// Values on keys that had none, less values that became tombstones.
+    /// Net change in the number of keys that have a value.
     pub n_new_keys: i64,
-    /// Bytes of the keys and values among those that were newer than what was there.
+    /// Total key and value bytes of the records that were newer than the stored ones.
     pub n_newer_bytes: u64,
-    /// The highest version among all given.
+    /// The highest version among all records, applied or not.
     pub max_version: u64,
 }
 
 impl Store {
-    /// Puts each encoded record, tombstones included, that is newer than what is there; nothing
-    /// where one of them is damaged. On disk after the next [`Store::sync`]. Each of its commits
-    /// holds a note as well, its name and what it says: asked for with what is done so far, and
-    /// whether that is all.
+    /// Writes each encoded record or tombstone that is newer than the stored one. Fails without
+    /// writing anything if a record is corrupt. The writes are durable after [`Store::sync`].
+    ///
+    /// Before each commit, `note` is called with the statistics so far and whether this is the last
+    /// commit. It may return the name and value of a note to store atomically with the records.
     pub fn apply_noting(
         &self,
         records: &[(RecordKey, Bytes)],
@@ -62,7 +63,7 @@ impl Store {
     }
 }
 
-/// The changes that put what of these records is newer than what is there.
+/// Returns the changes that write the records that are newer than the stored ones.
 fn newer(
     there: &Records,
     records: &[(RecordKey, Bytes)],
@@ -88,9 +89,8 @@ fn newer(
     Ok(there.changes(&puts))
 }
 
-/// The heads of what is there of these records. Where they come in the order of their keys, as
-/// those of a scan do, that is found by one look at all that lies between them, which is next to
-/// nothing in ranges that are new here.
+/// Reads the stored headers for the keys of `records`. If the keys are sorted, as in a scan, it
+/// first tries a single range scan, which is nearly free in a range that this shard is receiving.
 fn heads(
     there: &Records,
     records: &[(RecordKey, Bytes)],
@@ -117,9 +117,9 @@ fn heads(
     Ok(heads)
 }
 
-/// A damaged record counts as nothing.
+/// Decodes a stored header, treating a corrupt record as absent.
 fn head(key: &RecordKey, record: &[u8]) -> Option<RecordHead> {
     RecordHead::decode(record)
-        .inspect_err(|error| tracing::warn!(?key, %error, "a damaged record is replaced"))
+        .inspect_err(|error| tracing::warn!(?key, %error, "replacing a corrupt record"))
         .ok()
 }

@@ -1,10 +1,11 @@
-//! Shell. The hybrid clock that versions records, and the time by which they expire.
+//! Shell. The hybrid clock that assigns record versions and provides the time for expiry.
 //!
-//! Versions never fall. Time is that of the wall clock and may fall with it: see [`WallTime`].
+//! Versions never decrease. Expiry follows the wall clock, as filtered by [`WallTime`], and can
+//! move backwards with it.
 //!
-//! A version is 48 bits of Unix milliseconds and 16 bits of counter. It is above every version
-//! that this server gave or saw, in this life or an earlier one: versions are only given below a
-//! limit that is on disk in the store, and a restart begins at that limit.
+//! A version consists of 48 bits of Unix milliseconds and a 16-bit counter. It exceeds every
+//! version that this shard has issued or observed, even before a restart: versions are only issued
+//! up to a persisted limit, and a restarted clock begins at that limit.
 
 use std::io;
 use std::path::Path;
@@ -20,19 +21,19 @@ use shell::clock::Clock;
 use super::wall_time::{STEP_MS, WallTime};
 use super::{Fact, Store};
 
-/// Where the limit is beside stores up to format 5, and the format of that file.
+/// The file that held the version limit up to store format 5.
 const FORMER_FILE: &str = "clock";
 const FORMER_FORMAT: u8 = 1;
-/// Versions for a millisecond.
+/// Width of the counter that orders versions within a millisecond.
 const COUNTER_BITS: u32 = 16;
-/// How far ahead versions are reserved.
+/// How far ahead versions are reserved: ten seconds.
 const RESERVED: u64 = 10_000 << COUNTER_BITS;
-/// Later than any sound clock says (the year 6429), and far from overflow.
+/// Later than any plausible clock reading (the year 6429), yet far from overflowing.
 const MAX_UNIX_MS: u64 = 1 << 47;
-/// Stands for the latest look at the wall clock while that is in doubt; no time is near it.
+/// Replaces the last clock reading while a step is unconfirmed. No real time is close to it.
 const IN_DOUBT: u64 = 1 << 63;
 
-/// When a version was given, about.
+/// Returns the approximate time at which a version was issued, in Unix milliseconds.
 pub const fn unix_ms_of(version: u64) -> u64 {
     version >> COUNTER_BITS
 }
@@ -45,20 +46,19 @@ pub struct HybridClock(Arc<Inner>);
 struct Inner {
     store: Store,
     wall: Arc<dyn Clock>,
-    /// The highest version given or seen.
     last: AtomicU64,
-    /// Versions up to this one may be given.
+    /// The persisted limit up to which versions may be issued.
     reserved: AtomicU64,
-    /// Held by whoever moves the limit.
+    /// Serializes updates of the limit.
     reserving: Mutex<()>,
     time: Mutex<WallTime>,
-    /// When `time` was asked last, in Unix milliseconds, and had no doubt; else [`IN_DOUBT`].
+    /// The wall clock reading last passed to `time`, in Unix milliseconds, or [`IN_DOUBT`].
     asked_ms: AtomicU64,
 }
 
 impl HybridClock {
-    /// Opens the clock of the server in this directory, which has this store. Where no limit is
-    /// known it begins above the highest version there.
+    /// Opens the clock of the shard whose data directory is `dir`. If no limit has been persisted,
+    /// the clock starts above the highest version in the store.
     pub fn open(dir: &Path, store: &Store, wall: Arc<dyn Clock>) -> Result<Self, OpenError> {
         let failed = |error: StoreError| match error {
             StoreError::Io(error) => OpenError::from_io(dir, error),
@@ -66,9 +66,10 @@ impl HybridClock {
         };
         let former = dir.join(FORMER_FILE);
         let limit = match store.fact(Fact::VersionLimit).map_err(failed)? {
-            Some(limit) => limit[..].try_into().map(u64::from_be_bytes).map_err(|_| {
-                OpenError::damaged(dir, "the limit of versions has an impossible length")
-            })?,
+            Some(limit) => limit[..]
+                .try_into()
+                .map(u64::from_be_bytes)
+                .map_err(|_| OpenError::damaged(dir, "the version limit has an invalid length"))?,
             None => match read_former(&former).map_err(|error| failed(error.into()))? {
                 Some(limit) => limit,
                 None => store.max_version().map_err(failed)?,
@@ -89,7 +90,7 @@ impl HybridClock {
         Ok(opened)
     }
 
-    /// A version above every one given or seen before.
+    /// Issues a version greater than all versions issued or observed before.
     #[inline]
     pub fn next_version(&self) -> u64 {
         let now = self.wall_version();
@@ -101,38 +102,38 @@ impl HybridClock {
         next(last)
     }
 
-    /// From now on versions are above this one, also after a restart. Waits for the disk where the
-    /// version is above the reserved ones. Fails where no sound clock can have given it.
+    /// Ensures that later versions exceed `version`, even after a restart. Blocks on an fsync if it
+    /// exceeds the reserved limit. Fails if it is implausibly far in the future.
     pub fn observe(&self, version: u64) -> anyhow::Result<()> {
         let is_plausible = version >> COUNTER_BITS < MAX_UNIX_MS;
-        anyhow::ensure!(is_plausible, "version {version} lies impossibly far in the future");
+        anyhow::ensure!(is_plausible, "version {version} is implausibly far in the future");
         self.0.last.fetch_max(version, Ordering::AcqRel);
         self.wait_until_reserved(version);
         Ok(())
     }
 
-    /// Reserves more versions once half of them are used, so that nobody waits for the disk who
-    /// needs one. To be called about once a second.
+    /// Extends the reservation once half of it is used, so that issuing a version does not have to
+    /// wait for an fsync. Call about once per second.
     pub fn reserve_ahead(&self) {
-        // A failure shows when all are used, if it lasts until then.
+        // If the failure persists, it becomes fatal when the reservation runs out.
         if let Err(error) = self.reserve(RESERVED / 2) {
             tracing::warn!(%error, "cannot reserve versions yet");
         }
     }
 
-    /// The highest version given or seen.
+    /// Returns the highest version issued or observed.
     #[inline]
     pub fn last_version(&self) -> u64 {
         self.0.last.load(Ordering::Acquire)
     }
 
-    /// The time by which records expire, in Unix milliseconds. It may fall: who answers that a
-    /// record has expired removes it.
+    /// Returns the current time for expiry, in Unix milliseconds. It can move backwards, so a
+    /// caller that reports a record as expired must also remove it.
     #[inline]
     pub fn expiry_now(&self) -> u64 {
         let clock = &*self.0;
         let unix_ms = clock.wall.unix_ms();
-        // So shortly after the last look there is no step; this spares a look at a second clock.
+        // A reading this close to the previous one is not a step, so skip the monotonic clock.
         if unix_ms.wrapping_sub(clock.asked_ms.load(Ordering::Relaxed)) < STEP_MS {
             return unix_ms;
         }
@@ -142,19 +143,18 @@ impl HybridClock {
         let asked_ms = if time.is_in_doubt() { IN_DOUBT } else { unix_ms };
         clock.asked_ms.store(asked_ms, Ordering::Relaxed);
         if time.stepped_ms() != stepped_ms {
-            tracing::warn!(now_ms, "the wall clock was set; records expire by its new time");
+            tracing::warn!(now_ms, "the wall clock was stepped; expiry now uses the new time");
         }
         now_ms
     }
 
-    /// Whether the wall clock shows a step that does not count yet.
+    /// Whether the wall clock has made a step that has not been accepted yet.
     #[inline]
     pub fn is_in_doubt(&self) -> bool {
         self.0.asked_ms.load(Ordering::Relaxed) == IN_DOUBT
     }
 
-    /// How far all steps that counted have moved the time, in milliseconds; below zero it wraps
-    /// around.
+    /// Returns the wrapping sum of all accepted clock steps, in milliseconds.
     #[inline]
     pub fn stepped_ms(&self) -> u64 {
         self.0.time.lock().stepped_ms()
@@ -173,7 +173,7 @@ impl HybridClock {
         }
     }
 
-    /// Moves the limit ahead, on disk first, unless so many versions are left.
+    /// Persists and then publishes a higher limit, unless at least `n_left` versions remain.
     fn reserve(&self, n_left: u64) -> Result<(), StoreError> {
         let _reserving = self.0.reserving.lock();
         let last = self.last_version();
@@ -196,13 +196,13 @@ fn read_former(path: &Path) -> io::Result<Option<u64>> {
     let Some(bytes) = if_there(std::fs::read(path))? else { return Ok(None) };
     let found = parse_former(&bytes);
     if found.is_none() {
-        tracing::warn!(path = %path.display(), "the file of the clock is damaged");
+        tracing::warn!(path = %path.display(), "ignoring a corrupt clock file");
     }
     Ok(found)
 }
 
-/// Format version, limit (8 bytes), 8 bytes that are not used any more, CRC-32 of all before. All
-/// are big-endian.
+/// Parses the legacy clock file: format version (1 byte), limit (8), unused (8), and a CRC-32 of
+/// the preceding bytes. Integers are big-endian.
 fn parse_former(bytes: &[u8]) -> Option<u64> {
     let (body, crc) = bytes.split_last_chunk::<4>()?;
     if crc32fast::hash(body) != u32::from_be_bytes(*crc) {

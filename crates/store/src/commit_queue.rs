@@ -1,4 +1,4 @@
-//! Pure. Batches that wait to be committed, syncs that were asked for, and when each is due.
+//! Pure. The commit queue: tracks sealed batches and sync requests, and decides when each is due.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use tokio::time::Instant;
 use super::group_commit::GroupCommit;
 use super::{BatchNo, Op, StoreError};
 
-/// How much one merged commit holds, at least one batch.
+/// Size limit for merging batches into one commit. A larger batch is committed on its own.
 const MAX_MERGED_BYTES: usize = 8 << 20;
 
-/// A batch that takes no more writes; no key stands twice in it.
+/// A batch that accepts no more writes. Each key occurs at most once.
 #[derive(Clone)]
 pub(super) struct Sealed {
     pub(super) no: BatchNo,
@@ -20,30 +20,28 @@ pub(super) struct Sealed {
     pub(super) n_bytes: usize,
 }
 
-/// A commit of batches that is under way.
+/// An in-flight commit of one or more batches.
 #[derive(Clone, Copy)]
 pub(super) struct Commit {
     pub(super) last: BatchNo,
-    /// At most so many clients wait for it.
+    /// Upper limit on the number of clients waiting for this commit.
     pub(super) n_writers: usize,
-    /// Where it has all that was queued: how many of the syncs that were asked for one after it
-    /// covers.
+    /// Number of sync requests that syncing this commit satisfies. `None` if batches remain queued.
     pub(super) n_covered: Option<u64>,
     began: Instant,
 }
 
-/// See the module.
 #[derive(Default)]
 pub(super) struct Queue {
     pub(super) batches: VecDeque<Sealed>,
-    /// Batches were taken, and are not released yet.
+    /// Batches have been dequeued but not yet released.
     pub(super) is_committing: bool,
     pub(super) group: Option<GroupCommit>,
     /// When the oldest unsynced commit must be on disk.
     pub(super) sync_at: Option<Instant>,
-    /// A thread is in a sync; the next one begins after it.
+    /// A sync is in progress. Only one runs at a time.
     pub(super) is_syncing: bool,
-    /// Syncs asked for and syncs done, counted.
+    /// Running totals of requested and completed syncs.
     pub(super) n_wanted: u64,
     pub(super) n_done: u64,
     pub(super) stops: bool,
@@ -51,7 +49,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// An error once a commit or a sync has failed.
+    /// Fails if an earlier commit or sync has failed.
     pub(super) fn check(&self) -> Result<(), StoreError> {
         self.failed.clone().map_or(Ok(()), |message| Err(StoreError::Stopped(message)))
     }
@@ -60,13 +58,13 @@ impl Queue {
         self.batches.is_empty() && !self.is_committing && self.sync_at.is_none() && !self.is_syncing
     }
 
-    /// How long the next commit waits for more writes.
+    /// Returns how much longer the next commit should wait for more writes, if at all.
     pub(super) fn waits_for_group(&self, now: Instant) -> Option<Duration> {
         let is_urgent = self.stops || self.n_wanted > self.n_done;
         self.group.filter(|_| !is_urgent)?.rest(n_writes(&self.batches), now)
     }
 
-    /// How long until there is something to do; `None` where nobody can tell.
+    /// Returns the time until work is due, or `None` if nothing is scheduled.
     pub(super) fn next_work_in(&self, now: Instant) -> Option<Duration> {
         let rest = self.waits_for_group(now);
         if rest.is_some() {
@@ -80,7 +78,7 @@ impl Queue {
         Some(if self.stops { Duration::ZERO } else { sync_at.saturating_duration_since(now) })
     }
 
-    /// What one commit takes, if there is anything.
+    /// Dequeues the batches for the next commit, if there are any.
     pub(super) fn take_batches(&mut self, began: Instant) -> Option<(Commit, Vec<Sealed>)> {
         self.group = None;
         let (mut taken, mut n_bytes) = (Vec::new(), 0);
@@ -97,10 +95,10 @@ impl Queue {
         Some((Commit { last, n_writers: n_writes(&taken), n_covered, began }, taken))
     }
 
-    /// This commit is on disk: the next one waits for the clients that are answered now.
+    /// Starts a group commit window for the clients whose writes `commit` has just made durable.
     pub(super) fn gather_after(&mut self, commit: Commit, has_copies: bool, now: Instant) {
         let n_writes = commit.n_writers + n_writes(&self.batches);
-        // What did not fit into this one makes the next one large enough.
+        // If batches did not fit into this commit, the next one is already large enough.
         self.group = commit
             .n_covered
             .and_then(|_| GroupCommit::after(n_writes, now - commit.began, has_copies, now));

@@ -1,4 +1,4 @@
-//! Shell. Counts the records of ranges.
+//! Shell. Counts the records in ranges of the ring.
 
 use ring::{Point, RangeSet, RingRange};
 use shard_api::{Count, Counted};
@@ -7,8 +7,9 @@ use super::record::RecordHead;
 use super::{RecordKey, Store, StoreError};
 
 impl Store {
-    /// Counts what is committed in the ranges: so many records, but at least those of one point.
-    /// Shows each live one.
+    /// Counts committed records in `ranges`, and passes each live one to the callback. Stops after
+    /// `records_max` records, but always finishes the current point, and returns the remaining
+    /// ranges.
     pub fn count_some(
         &self,
         ranges: &RangeSet,
@@ -34,13 +35,13 @@ impl Store {
                     count.bytes += (key.key().len() + record.len() - head.len()) as u64;
                 }
                 Ok(_) => {}
-                Err(error) => tracing::warn!(?key, %error, "a damaged record"),
+                Err(error) => tracing::warn!(?key, %error, "found a corrupt record"),
             }
         }
         Ok(Counted { count, rest: RangeSet::default() })
     }
 
-    /// The highest version of any record, by a look at all of them.
+    /// Returns the highest version of any record. Scans the entire store.
     pub fn max_version(&self) -> Result<u64, StoreError> {
         self.scan(RingRange::FULL, None).try_fold(0, |highest, entry| {
             let version = RecordHead::decode(&entry?.1).map_or(0, |head| head.version);

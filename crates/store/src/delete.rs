@@ -1,5 +1,5 @@
-//! Shell. Deletes the records of ranges that were given away, and tombstones. Each piece is looked
-//! at and deleted while nobody else commits, so no newer write is lost.
+//! Shell. Deletes tombstones, and the records of ranges that have been handed off. Each chunk is
+//! checked and deleted under the commit lock, so a newer write is never lost.
 
 use std::thread;
 
@@ -11,25 +11,25 @@ use super::record::RecordHead;
 use super::sweep::index_entry;
 use super::{Op, RecordKey, Store, StoreError};
 
-/// Entries looked at by one commit, whether they are to be changed or not.
+/// Maximum number of entries scanned per commit, whether or not they are deleted.
 const MAX_SEEN: usize = 256;
-/// Records deleted by one commit; other writers wait that long. After each one whoever else wants
-/// the processor may have it.
+/// Maximum number of deletions per commit, which limits how long other writers wait. The thread
+/// yields after each commit.
 const MAX_DELETED: u64 = 64;
 
-/// What a deletion has done so far.
+/// The progress of a range deletion.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Trimmed {
-    /// Records deleted.
+    /// The number of records deleted.
     pub n_records: u64,
     /// Whether nothing is left to delete.
     pub is_finished: bool,
 }
 
 impl Store {
-    /// Deletes records of the ranges whose version is at most `max_version`, in small commits.
-    /// After each piece `goes_on` is told what was done so far; it may wait, and stops the work by
-    /// `false`. On disk after the next [`Store::sync`].
+    /// Deletes the records in `ranges` whose version is at most `max_version`, in small commits.
+    /// The callback receives the progress after each commit; it may block, and cancels the deletion
+    /// by returning `false`. The deletions are durable after [`Store::sync`].
     pub fn delete_ranges(
         &self,
         ranges: &RangeSet,
@@ -37,13 +37,13 @@ impl Store {
         kind: TrimKind,
         mut goes_on: impl FnMut(&Trimmed) -> bool,
     ) -> Result<Trimmed, StoreError> {
-        // A damaged record goes with everything else, as nobody can read it here any more.
+        // A corrupt record is unreadable anyway, so it is deleted with the rest of its range.
         let is_deletable = |key: &RecordKey, record: &[u8]| match RecordHead::decode(record) {
             Ok(head) => {
                 head.version <= max_version && (kind == TrimKind::Records || head.is_tombstone)
             }
             Err(error) => {
-                tracing::warn!(?key, %error, "a damaged record");
+                tracing::warn!(?key, %error, "found a corrupt record");
                 kind == TrimKind::Records
             }
         };
@@ -65,8 +65,8 @@ impl Store {
         Ok(trimmed)
     }
 
-    /// Deletes what is to be deleted of the next records, with their index entries; how many. Then
-    /// `after` is where to go on, and `None` at the end of the range.
+    /// Deletes the next chunk of records and their index entries, and returns the record count.
+    /// Advances the cursor `after`, which becomes `None` at the end of the range.
     fn delete_next(
         &self,
         range: RingRange,

@@ -1,5 +1,4 @@
-//! Shell. Whether the volume is about to be full, by a look that is at most a quarter of a second
-//! old, and since which no more than a part of the reserve came to be written.
+//! Shell. Detects that the volume is nearly full, without querying the file system for every write.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -10,15 +9,15 @@ use tokio::time::Instant;
 
 use super::StoreError;
 
-/// How old the last look at the free space may be.
+/// Maximum age of the cached result.
 const MAX_LOOK_AGE: Duration = Duration::from_millis(250);
-/// So large a part of the reserve may be written without another look.
+/// Free space is checked again after writing more than the reserve divided by this.
 const UNSEEN_SHARE: u64 = 8;
 
-/// See the module.
+/// A cached check of the volume's free space.
 pub(super) struct DiskWatch {
     reserve_bytes: u64,
-    /// What came to be written since the last look.
+    /// Bytes written since the last check.
     unseen_bytes: AtomicU64,
     last_look: Mutex<Option<(Instant, bool)>>,
 }
@@ -29,20 +28,18 @@ impl DiskWatch {
         Self { reserve_bytes, unseen_bytes, last_look: Mutex::new(None) }
     }
 
-    /// So much more comes to be written.
     pub(super) fn writes(&self, n_bytes: usize) {
         self.unseen_bytes.fetch_add(n_bytes as u64, Ordering::Relaxed);
     }
 
-    /// What the volume has left above the reserve and the engine's own work; `None` where it has
-    /// less than these.
+    /// Returns the free space minus the reserve and the engine's headroom, or `None` if negative.
     pub(super) fn left_bytes(&self, engine: &dyn Engine) -> Result<Option<u64>, StoreError> {
         Ok(engine.free_bytes()?.checked_sub(self.reserve_bytes + engine.work_bytes()))
     }
 
     #[inline]
     pub(super) fn is_full(&self, engine: &dyn Engine) -> bool {
-        // Not held while the volume is asked: the data thread may come meanwhile.
+        // Release the lock before the system call, so that the data thread does not block on it.
         let last_look = *self.last_look.lock();
         let (now, was_full) = (Instant::now(), last_look.is_some_and(|(_, is_full)| is_full));
         let is_recent = last_look.is_some_and(|(at, _)| now < at + MAX_LOOK_AGE);
@@ -63,7 +60,7 @@ impl DiskWatch {
             let reserve_bytes = self.reserve_bytes + engine.work_bytes();
             tracing::warn!(
                 reserve_bytes,
-                "the volume is full but for the reserve; writes that grow the store are refused"
+                "the volume is full except for its reserve; refusing writes that grow the store"
             );
         }
         is_full

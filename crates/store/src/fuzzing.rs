@@ -1,10 +1,10 @@
-//! Pure. What holds of the record format for any bytes at all. A violation is a panic.
+//! Pure. Fuzz checks for the record format. They accept any input and panic on a violation.
 
 use bytes::Bytes;
 
 use crate::{Record, RecordHead, RecordKey};
 
-/// Records on disk and in streams: head and whole agree, and what was read is written alike.
+/// Checks that decoding a header agrees with decoding the record, and that encoding round-trips.
 pub fn record(bytes: &[u8]) {
     let bytes = Bytes::copy_from_slice(bytes);
     if let Some(key) = RecordKey::from_raw(bytes.clone()) {
@@ -13,7 +13,7 @@ pub fn record(bytes: &[u8]) {
     let head = RecordHead::decode(&bytes);
     match Record::decode(bytes.clone()) {
         Ok(record) => {
-            let head = head.expect("a whole record has a head");
+            let head = head.expect("a valid record has a valid header");
             assert_eq!((record.version, record.expiry_ms), (head.version, head.expiry_ms));
             assert_eq!(record.value.is_none(), head.is_tombstone);
             assert_eq!(record.encode(), bytes);

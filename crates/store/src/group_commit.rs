@@ -1,20 +1,21 @@
-//! Pure. How long a commit waits for clients that were just answered.
+//! Pure. Group commit: decides how long a commit waits for clients that have just been
+//! acknowledged.
 //!
-//! Who is answered after an fsync is likely to write again at once. If the next fsync began
-//! without them, there would always be two halves of all clients that take turns with the disk,
-//! and twice as many fsyncs as there need be.
+//! A client that gets its reply after an fsync is likely to write again immediately. If the next
+//! fsync started without it, clients would settle into two alternating groups and cause twice as
+//! many fsyncs as necessary.
 
 use std::time::Duration;
 
 use tokio::time::Instant;
 
-/// The most that a commit waits; half as long as the last one took where that is less.
+/// A commit waits half as long as the previous one took, up to this limit.
 const MAX_WAIT: Duration = Duration::from_millis(1);
-/// So many times as long where a server has several copies: each commit costs an fsync at all of
-/// them, and messages there and back.
+/// Multiplies the wait in a replicated shard, where each commit costs a network round trip and an
+/// fsync on every replica.
 const COPIES_FACTOR: u32 = 4;
 
-/// What the next commit waits for.
+/// The next commit waits until `n_writes` writes are queued or the deadline passes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct GroupCommit {
     n_writes: usize,
@@ -22,8 +23,8 @@ pub(super) struct GroupCommit {
 }
 
 impl GroupCommit {
-    /// After a commit that took so long, when so many writes were under way. One write was that of
-    /// a lone client, who has nobody to wait for.
+    /// Starts a window after a commit, given its duration and the number of writes in flight.
+    /// Returns `None` for a single write, because there are no other clients to wait for.
     pub(super) fn after(
         n_writes: usize,
         took: Duration,
@@ -34,7 +35,7 @@ impl GroupCommit {
         (n_writes > 1).then(|| Self { n_writes, until: now + wait })
     }
 
-    /// How long to wait still where so many are queued; `None` when it is over.
+    /// Returns the remaining wait, or `None` if the commit should start now.
     pub(super) fn rest(&self, n_queued: usize, now: Instant) -> Option<Duration> {
         let rest = self.until.saturating_duration_since(now);
         (n_queued < self.n_writes && !rest.is_zero()).then_some(rest)

@@ -1,8 +1,8 @@
 //! Shell. The records of one shard on disk: values with versions and TTLs, sorted by ring point.
 //!
-//! [`Store`] reads and writes committed data from any thread; [`Writer`] is the data thread's way
-//! in: it sees its own writes at once and says when they are safe. Both are blocking and know
-//! nothing of ownership. Everything goes through the narrow [`Engine`].
+//! [`Store`] reads and writes committed data from any thread. [`Writer`] is the data thread's
+//! interface: it reads its own uncommitted writes and reports which batch each reply must wait for.
+//! Both are blocking, are unaware of range ownership, and access the disk only through [`Engine`].
 
 mod apply;
 mod clock;
@@ -50,11 +50,11 @@ pub use writer::{Writer, WriterScan};
 
 use record::key_range;
 
-/// The number of a batch of writes; batches are committed in order. 0 is before the first one.
+/// The sequence number of a write batch. Batches are numbered from 1 and committed in order.
 pub type BatchNo = u64;
 
-/// The records on disk. Cheap to clone; the last clone that goes brings everything to disk. How
-/// that is done and waited for is up to the [`Pipeline`].
+/// A handle to a shard's records, which dereferences to its commit [`Pipeline`]. Cheap to clone.
+/// Dropping the last clone commits and syncs all sealed batches.
 #[derive(Clone)]
 pub struct Store(Arc<Inner>);
 
@@ -65,7 +65,7 @@ struct Inner {
 }
 
 impl Store {
-    /// Opens or creates the store in this directory. A failure in the background ends the process.
+    /// Opens or creates an unreplicated store in `dir`. A background failure exits the process.
     pub fn open(dir: &Path, config: StoreConfig) -> Result<Self, OpenError> {
         let prepared = format::prepare(dir, Use::Alone)?;
         let engine_dir = dir.join(format::ENGINE_DIR);
@@ -79,7 +79,7 @@ impl Store {
             .map_err(|source| OpenError::from_io(dir, source))
     }
 
-    /// A store on any engine. Fails where a thread cannot be started.
+    /// Creates a store on the given engine. Fails if a committer thread cannot be started.
     pub fn with_engine(
         engine: Arc<dyn Engine>,
         config: StoreConfig,
@@ -90,13 +90,13 @@ impl Store {
             let runner = Arc::clone(&pipeline);
             std::thread::Builder::new().name("committer".into()).spawn(move || runner.run())
         });
-        // Else one that has begun would keep the engine.
+        // On failure, stop the threads already started, which would keep the engine open.
         let committers = committers.collect::<Result<_, _>>().inspect_err(|_| pipeline.stop())?;
         Ok(Self(Arc::new(Inner { pipeline, committers, has_writer: AtomicBool::new(false) })))
     }
 
-    /// A store that starts no thread: what waits for a disk is done when [`Pipeline::step`] is
-    /// called. It ends as in a crash.
+    /// Creates a store without committer threads, which is driven by [`Pipeline::step`]. Dropping
+    /// it loses pending work, as a crash would.
     pub fn without_thread(engine: Arc<dyn Engine>, config: StoreConfig) -> Self {
         let on_failure: OnFailure = Arc::new(|error| fatal(error));
         let pipeline = Arc::new(Pipeline::new(engine, config, on_failure, false));
@@ -104,13 +104,13 @@ impl Store {
         Self(Arc::new(Inner { pipeline, committers: Vec::new(), has_writer }))
     }
 
-    /// The writer, once.
+    /// Returns the store's only writer, or `None` if it has already been taken.
     pub fn writer(&self) -> Option<Writer> {
         let is_first = !self.0.has_writer.swap(true, Ordering::AcqRel);
         is_first.then(|| Writer::new(self.clone()))
     }
 
-    /// The committed record, expired or a tombstone as it may be.
+    /// Returns the committed record of a key, even if it has expired or is a tombstone.
     #[inline]
     pub fn get(&self, key: &RecordKey) -> Result<Option<Record>, StoreError> {
         let record = self.records.get(key.as_bytes())?;
@@ -118,8 +118,8 @@ impl Store {
         decoded.inspect_err(|error| self.engine.read_failures().note(error))
     }
 
-    /// The committed records of a range after a key, in point order, as of now and encoded. It
-    /// holds back the engine's cleaning for as long as it lives, so take it piece by piece.
+    /// Iterates over the encoded, committed records of `range` after the key `after`, in point
+    /// order. The iterator pins memtables and SST files, so long scans should be split into chunks.
     pub fn scan(
         &self,
         range: RingRange,
@@ -134,13 +134,13 @@ impl Store {
         entries.into_iter().flatten().map(|entry| {
             let (key, record) = entry?;
             let key = RecordKey::from_raw(key)
-                .ok_or_else(|| StoreError::Corrupt("a record key of impossible length".into()))?;
+                .ok_or_else(|| StoreError::Corrupt("invalid record key length".into()))?;
             Ok((key, record))
         })
     }
 
-    /// Applies all changes or none, and the index of expiries with them. Visible at once; on disk
-    /// after the next [`Pipeline::sync`].
+    /// Commits the operations atomically, together with their expiry index entries. They are
+    /// visible immediately, and durable after the next [`Pipeline::sync`].
     pub fn commit(&self, ops: &[Op]) -> Result<(), StoreError> {
         self.change(|records| Ok(records.changes(ops)))
     }

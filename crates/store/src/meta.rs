@@ -1,21 +1,21 @@
-//! Shell. What the store keeps beside the records: facts about its server, and notes of handoffs.
+//! Shell. Metadata stored alongside the records: the shard's state and the notes of handoffs.
 
 use bytes::Bytes;
 use engine::{Change, Table};
 
 use super::{Store, StoreError};
 
-/// In front of the names of notes, among the other values about the store.
+/// Key prefix of handoff notes in the metadata column family.
 const NOTE_PREFIX: &[u8] = b"note/";
 
-/// What is known of the server that has the store.
+/// Identifies an item of shard metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fact {
-    /// What it has decided about the ranges of the ring.
+    /// The shard's decisions about range ownership.
     Decisions,
-    /// Versions below this one may have been given.
+    /// The limit up to which versions may have been issued.
     VersionLimit,
-    /// The number of the newest decision, where decisions are in files: up to store format 5.
+    /// The number of the latest decision. Used up to store format 5, which kept decisions in files.
     Stamp,
 }
 
@@ -30,23 +30,23 @@ impl Fact {
 }
 
 impl Store {
-    /// What was recorded last.
+    /// Reads an item of metadata.
     pub fn fact(&self, fact: Fact) -> Result<Option<Bytes>, StoreError> {
         self.engine.get(Table::Meta, fact.key())
     }
 
-    /// Records a fact. On disk when this returns, with all that was committed before. Blocks.
+    /// Writes an item of metadata, and blocks until it and all earlier commits are durable.
     pub fn record(&self, fact: Fact, value: Bytes) -> Result<(), StoreError> {
         self.change(|_| Ok(vec![Change::Put(Table::Meta, fact.key().into(), value)]))?;
         self.sync()
     }
 
-    /// The note of this name.
+    /// Reads the handoff note with this name.
     pub fn note(&self, name: &[u8]) -> Result<Option<Bytes>, StoreError> {
         self.engine.get(Table::Meta, &note_key(name))
     }
 
-    /// Removes the note of this name, if there is one.
+    /// Removes the handoff note with this name, if it exists.
     pub fn remove_note(&self, name: &[u8]) -> Result<(), StoreError> {
         self.change(|_| Ok(vec![Change::Remove(Table::Meta, note_key(name))]))
     }

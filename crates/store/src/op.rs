@@ -1,26 +1,26 @@
-//! Pure. Writes as the executor makes them.
+//! Pure. The write operations that the executor submits to the store.
 
 use bytes::Bytes;
 
 use super::RecordKey;
 
-/// What a write costs in memory beside its bytes, about.
+/// Approximate memory overhead of an operation.
 const ENTRY_OVERHEAD_BYTES: usize = 200;
 
 /// One change to a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
-    /// Set the encoded record.
+    /// Writes the encoded record.
     Put(RecordKey, Bytes),
-    /// The same where only the head differs from the record that is there, which has this expiry.
-    /// Costs next to nothing on disk.
+    /// Writes an encoded record that differs from the stored one only in its header, so a large
+    /// value need not be rewritten. The last field is the previous expiry.
     PutHead(RecordKey, Bytes, Option<u64>),
-    /// Remove the record.
+    /// Removes the record.
     Remove(RecordKey),
 }
 
 impl Op {
-    /// The key that it changes.
+    /// Returns the key that the operation changes.
     #[inline]
     pub const fn key(&self) -> &RecordKey {
         match self {
@@ -28,7 +28,7 @@ impl Op {
         }
     }
 
-    /// The encoded record that is there after it.
+    /// Returns the new encoded record, or `None` for a removal.
     #[inline]
     pub const fn record(&self) -> Option<&Bytes> {
         match self {
@@ -37,17 +37,17 @@ impl Op {
         }
     }
 
-    /// About the bytes that it takes in memory, and at least those that it takes in the journal,
-    /// where the expiry index may hold its key twice more.
+    /// Returns the approximate memory usage in bytes, which is also an upper limit on the WAL
+    /// usage. The key counts three times because the expiry index may write it twice more.
     #[inline]
     pub fn n_bytes(&self) -> usize {
         ENTRY_OVERHEAD_BYTES + 3 * self.key().as_bytes().len() + self.record().map_or(0, Bytes::len)
     }
 
-    /// One operation for this one and the next one on its key.
+    /// Combines this operation with the next one on the same key.
     pub fn followed_by(&self, next: Self) -> Self {
         match (self, next) {
-            // The value is not written yet.
+            // The value has not been written yet.
             (Self::Put(..), Self::PutHead(key, record, _)) => Self::Put(key, record),
             (Self::PutHead(_, _, former_ms), Self::PutHead(key, record, _)) => {
                 Self::PutHead(key, record, *former_ms)

@@ -1,10 +1,13 @@
-//! Shell. How batches reach the engine: in order, and on which thread.
+//! Shell. The commit pipeline, which passes batches to the engine in order.
 //!
-//! The data thread commits a batch by itself where nothing can make it wait: with `EverySec`, or
-//! where the copy thread does the rest. Committer threads take the other batches, and do every
-//! fsync that the data thread has no [`Patience`] for. `Always`: all queued batches become one
-//! commit with one fsync, by one thread. `EverySec` has two: one may be in the sync of each second,
-//! or in one that was asked for. Lock order: `commits`, then `queue`.
+//! The data thread commits a batch inline if that cannot block: with `EverySec` durability, or if
+//! the replication thread completes the commit. Committer threads handle all other batches, and
+//! every fsync that the data thread's [`Patience`] does not allow.
+//!
+//! With `Always`, one committer merges the queued batches into one commit with one fsync.
+//! `EverySec` uses two, so that one can commit while the other is in a periodic or requested sync.
+//!
+//! Lock order: `commits`, then `queue`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,19 +26,19 @@ use super::records::Records;
 
 /// How long a commit may stay unsynced.
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two attempts to commit on a volume that is full.
+/// Delay before retrying a commit on a full volume.
 const NO_SPACE_RETRY: Duration = Duration::from_millis(200);
 
-/// How long the data thread may wait for a batch that it seals.
+/// How long the data thread may block when it seals a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
-    /// For a write to the page cache.
+    /// Only for a write to the page cache.
     None,
-    /// For its fsync as well: nobody else has work for it.
+    /// Also for one fsync, because the thread has no other work.
     OneFsync,
 }
 
-/// What store, writer and committer threads share.
+/// The commit state shared by the store, its writer and the committer threads.
 pub struct Pipeline {
     pub(super) engine: Arc<dyn Engine>,
     pub(super) records: Records,
@@ -43,15 +46,15 @@ pub struct Pipeline {
     durability: Durability,
     disk: DiskWatch,
     on_failure: OnFailure,
-    /// Committers [`Pipeline::run`]. Else who asks for a sync does it, and [`Pipeline::step`] the
-    /// rest.
+    /// Whether committer threads exist. If not, syncs run on the calling thread and
+    /// [`Pipeline::step`] does the remaining work.
     has_threads: bool,
-    /// Held by whoever commits, or begins a commit: see [`Pipeline::lock_commits`].
+    /// The commit lock, held while running or starting a commit.
     commits: Mutex<()>,
     queue: Mutex<Queue>,
     work: Condvar,
     done: Condvar,
-    /// As `released`, for the data thread, which asks at every answer.
+    /// A lock-free copy of `released`, because the data thread reads it for every reply.
     released_no: AtomicU64,
     released: watch::Sender<BatchNo>,
     durable: watch::Sender<BatchNo>,
@@ -82,64 +85,63 @@ impl Pipeline {
         }
     }
 
-    /// When a write may be answered.
+    /// Returns the configured durability mode.
     #[inline]
     pub const fn durability(&self) -> Durability {
         self.durability
     }
 
-    /// Batches of the writer up to this one may be answered.
+    /// Returns the last released batch, which is the last one whose writes may be acknowledged.
     #[inline]
     pub fn released(&self) -> BatchNo {
         self.released_no.load(Ordering::Acquire)
     }
 
-    /// Batches of the writer up to this one are on disk.
+    /// Returns the last durable batch.
     #[inline]
     pub fn durable(&self) -> BatchNo {
         *self.durable.borrow()
     }
 
-    /// [`Pipeline::released`] to wait for.
+    /// Subscribes to changes of [`Pipeline::released`].
     pub fn released_watch(&self) -> watch::Receiver<BatchNo> {
         self.released.subscribe()
     }
 
-    /// [`Pipeline::durable`] to wait for.
+    /// Subscribes to changes of [`Pipeline::durable`].
     pub fn durable_watch(&self) -> watch::Receiver<BatchNo> {
         self.durable.subscribe()
     }
 
-    /// Until when it may answer, where others could take the place of this server.
+    /// Returns the leader's read lease, or `None` if the shard is unreplicated.
     #[inline]
     pub const fn lease(&self) -> Option<&Arc<Lease>> {
         self.lease.as_ref()
     }
 
-    /// Reads of stored data that failed.
+    /// Returns the engine's record of failed reads.
     pub fn read_failures(&self) -> ReadFailures {
         self.engine.read_failures()
     }
 
-    /// What the volume has left for data.
+    /// Returns the bytes available for data, excluding the reserve and the engine's headroom.
     pub fn free_bytes(&self) -> Result<u64, StoreError> {
         Ok(self.disk.left_bytes(&*self.engine)?.unwrap_or(0))
     }
 
-    /// Whether writes that grow the store are to be refused, because the free space has fallen
-    /// below the reserve. Cheap: looks at the volume a few times a second.
+    /// Whether writes that grow the store must be refused because free space has fallen below the
+    /// reserve. The result is cached, so this is cheap.
     #[inline]
     pub fn is_disk_full(&self) -> bool {
         self.disk.is_full(&*self.engine)
     }
 
-    /// Has what was deleted leave the disk where that is full. To be called about once a second;
-    /// the work is done in the background.
+    /// Starts reclaiming space in the background if the volume is full. Call about once per second.
     pub fn manage_space(&self) -> Result<(), StoreError> {
         self.engine.manage_space(self.is_disk_full())
     }
 
-    /// Takes a sealed batch of the writer; it is committed now or soon.
+    /// Commits a sealed batch inline if possible, and otherwise queues it for a committer thread.
     pub(super) fn submit(self: &Arc<Self>, batch: Sealed, patience: Patience) {
         self.disk.writes(batch.n_bytes);
         let mut queue = self.queue.lock();
@@ -170,7 +172,7 @@ impl Pipeline {
         let done = Box::new(move || pipeline.committed(commit));
         match self.engine.begin_commit(&self.changes(&batches), self.syncs(), done) {
             Ok(()) => {}
-            // A committer waits for it.
+            // Requeue the batches for a committer thread, which can wait for space.
             Err(error) if error.is_no_space() => {
                 let mut queue = self.queue.lock();
                 (queue.batches, queue.is_committing) = (batches.into(), false);
@@ -180,26 +182,26 @@ impl Pipeline {
         }
     }
 
-    /// Whether each commit of batches has its fsync.
+    /// Whether each commit of batches includes an fsync.
     fn syncs(&self) -> bool {
         self.durability == Durability::Always && !planted::is(Bug::AckBeforeFsync)
     }
 
-    /// Waits until nobody else commits, and a commit that the data thread has begun is done.
+    /// Takes the commit lock, and waits for any commit that the data thread has started.
     fn lock_commits(&self) -> Result<MutexGuard<'_, ()>, StoreError> {
         let (commits, mut queue) = (self.commits.lock(), self.queue.lock());
         self.done.wait_while(&mut queue, |queue| queue.is_committing && queue.failed.is_none());
         queue.check().map(|()| commits)
     }
 
-    /// Commits, once there is space on the volume.
+    /// Commits, retrying for as long as the volume is full.
     fn commit_changes(&self, changes: &[Change], sync: bool) -> Result<(), StoreError> {
         let mut is_told = false;
         loop {
             match self.engine.commit(changes, sync) {
                 Err(error) if error.is_no_space() && !self.queue.lock().stops => {
                     if !std::mem::replace(&mut is_told, true) {
-                        tracing::warn!(%error, "no space to commit; writes wait");
+                        tracing::warn!(%error, "no space to commit; stalling writes");
                     }
                     std::thread::sleep(NO_SPACE_RETRY);
                 }
@@ -208,8 +210,8 @@ impl Pipeline {
         }
     }
 
-    /// Commits what `decide` finds to change while nobody else commits. Visible at once; on disk
-    /// after the next [`Pipeline::sync`].
+    /// Calls `decide` under the commit lock and commits the changes that it returns. They are
+    /// visible immediately, and durable after the next [`Pipeline::sync`].
     pub(super) fn change(
         &self,
         decide: impl FnOnce(&Records) -> Result<Vec<Change>, StoreError>,
@@ -222,12 +224,12 @@ impl Pipeline {
         self.disk.writes(changes.iter().map(Change::n_bytes).sum());
         self.mark_unsynced(&mut self.queue.lock());
         let committed = self.commit_changes(&changes, false);
-        // Else who commits piece by piece has it again before others wake up.
+        // Otherwise a caller that commits in a loop would retake the lock before waiters wake up.
         MutexGuard::unlock_fair(commits);
         committed
     }
 
-    /// Everything committed before, and every batch sealed before, is on disk after. Blocks.
+    /// Blocks until all earlier commits and sealed batches are durable.
     pub fn sync(&self) -> Result<(), StoreError> {
         let mut queue = self.queue.lock();
         if queue.is_clean() && queue.failed.is_none() {
@@ -244,7 +246,7 @@ impl Pipeline {
         queue.check()
     }
 
-    /// Asks for a sync soon; [`Pipeline::durable_watch`] tells when.
+    /// Requests a sync without blocking. [`Pipeline::durable_watch`] reports its completion.
     pub fn request_sync(&self) {
         let mut queue = self.queue.lock();
         if !queue.is_clean() {
@@ -253,13 +255,13 @@ impl Pipeline {
         }
     }
 
-    /// Lets the committer threads end when everything is on disk.
+    /// Signals the committer threads to exit once everything is durable.
     pub(super) fn stop(&self) {
         self.queue.lock().stops = true;
         self.work.notify_all();
     }
 
-    /// How many threads are to [`Pipeline::run`].
+    /// Returns how many threads must call [`Pipeline::run`].
     pub(super) const fn n_committers(&self) -> usize {
         match self.durability {
             Durability::Always => 1,
@@ -267,13 +269,12 @@ impl Pipeline {
         }
     }
 
-    /// A committer thread.
     pub(super) fn run(&self) {
         let mut queue = self.queue.lock();
         while queue.failed.is_none() {
             match queue.next_work_in(Instant::now()) {
                 Some(rest) if rest.is_zero() => {
-                    // A failure is on record.
+                    // Any failure has been recorded in the queue.
                     let _ = MutexGuard::unlocked(&mut queue, || self.work_off());
                 }
                 Some(rest) => {
@@ -285,18 +286,18 @@ impl Pipeline {
         }
     }
 
-    /// Commits and syncs what is to be committed and synced by now, where no thread does.
+    /// Runs the commit and sync that are due, if any. For stores without committer threads.
     pub fn step(&self) {
         let queue = self.queue.lock();
         let rest = queue.next_work_in(Instant::now()).filter(|_| queue.failed.is_none());
         drop(queue);
         if rest == Some(Duration::ZERO) {
-            // A failure is on record.
+            // Any failure has been recorded in the queue.
             let _ = self.work_off();
         }
     }
 
-    /// One commit of what is queued, then an fsync where one is due.
+    /// Commits the queued batches, syncs if a sync is due, and records any failure.
     fn work_off(&self) -> Result<(), StoreError> {
         self.commit_and_sync().inspect_err(|error| self.fail(error))
     }
@@ -330,7 +331,7 @@ impl Pipeline {
         Ok(())
     }
 
-    /// What the next commit takes, if anything. `commits` is held.
+    /// Dequeues the batches for the next commit. The caller must hold the commit lock.
     fn take_batches(&self, queue: &mut Queue) -> Option<(Commit, Vec<Sealed>)> {
         let taken = queue.take_batches(Instant::now())?;
         if !self.syncs() {
@@ -354,7 +355,7 @@ impl Pipeline {
         raise(&self.released, commit.last);
         queue.is_committing = false;
         self.done.notify_all();
-        // A committer that is woken for nothing takes the processor from a lone writer.
+        // A needless wakeup would take CPU time from the data thread when it serves one writer.
         if queue.stops || queue.group.is_some() || !queue.batches.is_empty() {
             self.work.notify_all();
         }
@@ -366,7 +367,8 @@ impl Pipeline {
         self.done.notify_all();
     }
 
-    /// Before a commit, whose changes others see at once: a sync that they ask for covers them.
+    /// Must precede the commit, so that a reader that sees its changes and requests a sync gets
+    /// one.
     fn mark_unsynced(&self, queue: &mut Queue) {
         if queue.sync_at.is_none() {
             queue.sync_at = Some(Instant::now() + SYNC_INTERVAL);
@@ -374,7 +376,7 @@ impl Pipeline {
         }
     }
 
-    /// Nothing is committed from now on; by default the process ends here.
+    /// Stops all further commits and calls the failure callback, which normally exits the process.
     fn fail(&self, error: &StoreError) {
         let mut queue = self.queue.lock();
         if queue.failed.is_some() {
@@ -388,7 +390,7 @@ impl Pipeline {
     }
 }
 
-/// Tells whoever waits, where it is a higher number.
+/// Publishes `no` if it is higher than the current value.
 fn raise(watched: &watch::Sender<BatchNo>, no: BatchNo) {
     watched.send_if_modified(|current| std::mem::replace(current, no.max(*current)) < no);
 }

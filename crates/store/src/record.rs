@@ -1,8 +1,9 @@
-//! Pure. The form of records on disk and in handoff streams.
+//! Pure. The record format, used on disk and in handoff streams. Integers are big-endian.
 //!
-//! Key: 16 bytes of the point, big-endian, then the key; so a range is one range.
-//! Value: format version (1), flags (1), version (8, big-endian), expiry where flagged (8,
-//! big-endian, Unix milliseconds), then the value. The flags are of a tombstone, an expiry, a hash.
+//! A key consists of the point (16 bytes) and the client's key, so a range of the ring is a
+//! contiguous key range. A value consists of the format version (1), flags (1), the record version
+//! (8), an optional expiry in Unix milliseconds (8), and the client's value. The flags mark a
+//! tombstone, an expiry, and a hash.
 
 use std::fmt;
 use std::ops::Bound;
@@ -11,10 +12,10 @@ use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use engine::StoreError;
 use ring::{KeyHash, Point, RingRange, database_of};
 
-/// The longest key: what the engine takes (65,535) less the point.
+/// Maximum length of a client's key: the engine's limit of 65,535 bytes minus the point.
 pub const MAX_KEY_BYTES: usize = resp::commands::MAX_KEY_BYTES;
 
-/// The length of the point in front of each key.
+/// The length of the point that prefixes each key.
 pub(super) const POINT_BYTES: usize = 16;
 
 const FORMAT: u8 = 1;
@@ -24,25 +25,25 @@ const HASH: u8 = 0b100;
 const HEAD_BYTES: usize = 10;
 const EXPIRY_BYTES: usize = 8;
 
-/// Where a record is stored: its point, then its key. Ordered by point.
+/// The storage key of a record: its point followed by the client's key. Sorts by point.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RecordKey(Bytes);
 
 impl RecordKey {
-    /// As [`RecordKey::of`], in database 0 of a cluster without hash tags.
+    /// Like [`RecordKey::of`], for database 0 of a cluster without hash tags.
     #[must_use]
     #[inline]
     pub fn new(key: &[u8]) -> Self {
         Self::of(KeyHash::default(), key)
     }
 
-    /// The record key of a client's key, which is at most [`MAX_KEY_BYTES`] long.
+    /// Builds the record key for a client's key of at most [`MAX_KEY_BYTES`] bytes.
     #[inline]
     pub fn of(hash: KeyHash, key: &[u8]) -> Self {
         Self::with_point(hash.point(key), key)
     }
 
-    /// The same, at a point that is known.
+    /// Builds the record key for a client's key whose point is already known.
     #[inline]
     pub fn with_point(point: Point, key: &[u8]) -> Self {
         let mut bytes = BytesMut::with_capacity(POINT_BYTES + key.len());
@@ -51,32 +52,32 @@ impl RecordKey {
         Self(bytes.freeze())
     }
 
-    /// Reads what [`RecordKey::as_bytes`] gave; `None` where it is too short or too long.
+    /// Parses the output of [`RecordKey::as_bytes`]. Returns `None` if the length is invalid.
     pub fn from_raw(bytes: Bytes) -> Option<Self> {
         (POINT_BYTES..=POINT_BYTES + MAX_KEY_BYTES).contains(&bytes.len()).then_some(Self(bytes))
     }
 
-    /// The point.
+    /// Returns the key's point on the ring.
     #[inline]
     pub fn point(&self) -> Point {
         let head = self.0.first_chunk::<POINT_BYTES>().copied().unwrap_or_default();
         Point(u128::from_be_bytes(head))
     }
 
-    /// The client's key.
+    /// Returns the client's key.
     #[inline]
     pub fn key(&self) -> &[u8] {
         self.0.get(POINT_BYTES..).unwrap_or_default()
     }
 
-    /// The database; `None` where the key does not belong to the point, as may be with what came
-    /// over the network.
+    /// Returns the database number, or `None` if the key does not match its point, which is
+    /// possible for keys received over the network.
     #[inline]
     pub fn database(&self) -> Option<u8> {
         database_of(self.key(), self.point())
     }
 
-    /// Point and key.
+    /// Returns the encoded point and key.
     #[inline]
     pub fn as_bytes(&self) -> &Bytes {
         &self.0
@@ -89,7 +90,7 @@ impl fmt::Debug for RecordKey {
     }
 }
 
-/// The record keys of a range, or of what of it lies after a key; `None` where that is nothing.
+/// Returns the key bounds of the part of `range` after the key `after`, or `None` if it is empty.
 pub(super) fn key_range(
     range: RingRange,
     after: Option<&RecordKey>,
@@ -104,18 +105,18 @@ pub(super) fn key_range(
     Some((from, end.map_or(Bound::Unbounded, Bound::Excluded)))
 }
 
-/// What a value is.
+/// The Redis type of a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// Any bytes.
+    /// A binary string.
     #[default]
     String,
-    /// Fields with values.
+    /// A map of fields to values.
     Hash,
 }
 
 impl Kind {
-    /// As TYPE calls it.
+    /// Returns the name that the TYPE command reports.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -125,30 +126,30 @@ impl Kind {
     }
 }
 
-/// A stored value or the trace of a removed one.
+/// A versioned value or tombstone.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Record {
-    /// Grows with each write to the key, across owners.
+    /// Increases with each write to the key, even across handoffs.
     pub version: u64,
-    /// From when on the record counts as absent, in Unix milliseconds.
+    /// When the record expires, in Unix milliseconds.
     pub expiry_ms: Option<u64>,
-    /// What the value is.
+    /// The type of the value.
     pub kind: Kind,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
 }
 
-/// Bytes that are no record.
+/// Why a record could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
-    /// Shorter than its own head says.
-    #[error("a record is cut short")]
+    /// The record is shorter than its header requires.
+    #[error("a record is truncated")]
     Truncated,
-    /// Another format version.
+    /// The format version is unknown.
     #[error("a record has format {0}, not {FORMAT}")]
     Format(u8),
-    /// Flags that do not exist, or exclude each other or the value.
-    #[error("a record has impossible flags {0:#04x}")]
+    /// The flags are unknown, contradict each other, or mark a record with a value as a tombstone.
+    #[error("a record has invalid flags {0:#04x}")]
     Flags(u8),
 }
 
@@ -158,7 +159,7 @@ impl From<RecordError> for StoreError {
     }
 }
 
-/// What stands in front of a record's value.
+/// The header that precedes a record's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordHead {
     /// The version of the record.
@@ -171,7 +172,7 @@ pub struct RecordHead {
 }
 
 impl RecordHead {
-    /// Reads the head of an encoded record.
+    /// Decodes the header of an encoded record.
     #[inline]
     pub fn decode(mut bytes: &[u8]) -> Result<Self, RecordError> {
         let truncated = |_| RecordError::Truncated;
@@ -191,13 +192,13 @@ impl RecordHead {
         Ok(Self { version, expiry_ms, kind, is_tombstone })
     }
 
-    /// Whether a reader at this time sees a value.
+    /// Whether the record is neither a tombstone nor expired at `now_ms`.
     #[inline]
     pub fn is_live(&self, now_ms: u64) -> bool {
         !self.is_tombstone && self.expiry_ms.is_none_or(|expiry| expiry > now_ms)
     }
 
-    /// How many bytes stand before the value.
+    /// Returns the encoded size of the header.
     #[inline]
     pub(crate) const fn len(self) -> usize {
         HEAD_BYTES + if self.expiry_ms.is_some() { EXPIRY_BYTES } else { 0 }
@@ -205,7 +206,7 @@ impl RecordHead {
 }
 
 impl Record {
-    /// The stored form. A tombstone has no expiry.
+    /// Encodes the record. The expiry of a tombstone is dropped.
     #[must_use]
     #[inline]
     pub fn encode(&self) -> Bytes {
@@ -227,7 +228,7 @@ impl Record {
         bytes.freeze()
     }
 
-    /// Reads the stored form; the value is a slice of it.
+    /// Decodes a record without copying its value.
     #[inline]
     pub fn decode(mut bytes: Bytes) -> Result<Self, RecordError> {
         let head = RecordHead::decode(&bytes)?;

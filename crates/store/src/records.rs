@@ -1,9 +1,9 @@
-//! Shell. Reads and writes records, whose heads may be stored apart from their values.
+//! Shell. Maps records to the engine's column families.
 //!
-//! A change of expiry gives a record a new head, which is its version and expiry, and leaves its
-//! value as it is. Where that is large, only the new head is written, under the same key in
-//! [`Table::Heads`], and overrides the head in front of the value. The commit that replaces or
-//! removes the record removes it as well.
+//! Changing a TTL gives a record a new header (version and expiry) but keeps its value. If the
+//! value is large, only the new header is written, under the same key in [`Table::Heads`], where it
+//! overrides the inline header. The commit that replaces or removes the record also removes that
+//! separate header.
 
 use std::collections::HashSet;
 use std::ops::Bound;
@@ -17,15 +17,15 @@ use super::record::RecordHead;
 use super::sweep::index_entry;
 use super::{Op, StoreError};
 
-/// Values from this length on are not written again when their heads change. Smaller ones are, so
-/// that reading them takes one lookup. Part of the store's format: it may be lowered, but not
+/// Values of at least this size are not rewritten when their header changes. Smaller ones are, so
+/// reading them takes one lookup. This is part of the store format: it may be lowered but never
 /// raised.
 pub(super) const LARGE_VALUE_BYTES: usize = 256;
 
-/// See the module.
+/// A view of the engine that combines records with their separately stored headers.
 pub(crate) struct Records {
     engine: Arc<dyn Engine>,
-    /// Whether [`Table::Heads`] may hold anything; else nobody looks there.
+    /// Whether [`Table::Heads`] may be non-empty. If not, reads skip it.
     has_heads: AtomicBool,
 }
 
@@ -35,7 +35,7 @@ impl Records {
         Self { has_heads: AtomicBool::new(has_heads.is_some()), engine }
     }
 
-    /// The encoded record.
+    /// Returns the encoded record with its newest header.
     #[inline]
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, StoreError> {
         let Some(record) = self.engine.get(Table::Records, key)? else { return Ok(None) };
@@ -48,7 +48,7 @@ impl Records {
         }
     }
 
-    /// Record keys and encoded records; see [`Engine::scan`].
+    /// Iterates over record keys and encoded records, with the guarantees of [`Engine::scan`].
     pub(super) fn scan(&self, from: Bound<&[u8]>, to: Bound<&[u8]>) -> Scan {
         if !self.has_heads() {
             return self.engine.scan(Table::Records, from, to);
@@ -63,7 +63,7 @@ impl Records {
                 last = Some(head?);
             }
             match last {
-                // Read again: the head may belong to a value that came since.
+                // Read the record again, because the header may belong to a newer value.
                 Some((at, head)) if at == key => match engine.get(Table::Records, &key)? {
                     Some(record) => Ok((key, with_head(record, &head)?)),
                     None => Ok((key, record)),
@@ -73,8 +73,8 @@ impl Records {
         }))
     }
 
-    /// What the engine has to change for these operations, in this order. To be asked by who
-    /// commits them, while nobody else does.
+    /// Translates operations into engine changes, in order. The caller must hold the commit lock
+    /// until it has committed them.
     pub(super) fn changes<'a>(&self, ops: impl IntoIterator<Item = &'a Op>) -> Vec<Change> {
         let (mut changes, mut new_heads) = (Vec::new(), HashSet::new());
         for op in ops {
@@ -112,13 +112,13 @@ impl Records {
         self.has_heads.load(Ordering::Acquire)
     }
 
-    /// Also where that cannot be read: to remove what is not there does no harm.
+    /// Returns true on a read error too, because removing a nonexistent header is harmless.
     fn may_have_head(&self, key: &[u8]) -> bool {
         self.engine.get(Table::Heads, key).map_or(true, |head| head.is_some())
     }
 }
 
-/// A record with the head that was written after it. Both are encoded.
+/// Replaces the header of an encoded record with `head` if that is newer.
 fn with_head(record: Bytes, head: &[u8]) -> Result<Bytes, StoreError> {
     let newer = RecordHead::decode(head)?;
     match RecordHead::decode(&record) {
@@ -126,7 +126,7 @@ fn with_head(record: Bytes, head: &[u8]) -> Result<Bytes, StoreError> {
             let value = record.get(own.len()..).unwrap_or_default();
             Ok([head, value].concat().into())
         }
-        // It was replaced since, or is damaged, as whoever decodes it will find.
+        // The record is newer, or it is corrupt, which the caller detects when decoding it.
         _ => Ok(record),
     }
 }

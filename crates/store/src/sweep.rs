@@ -1,9 +1,9 @@
-//! Shell. The index of expiries, and the reader of what is due.
+//! Shell. The expiry index, and the sweeper that finds expired records in it.
 //!
-//! Each record with an expiry has an index entry, written in the same batch: expiry (8 bytes,
-//! big-endian), then the record key. What does not fit into an engine's key is in the entry's
-//! value. Entries of records that were overwritten or removed stay until they are due, unless
-//! they become the majority; the reader drops them.
+//! Each record with a TTL has an index entry, written in the same batch. Its key is the expiry (8
+//! bytes, big-endian) followed by the record key; any part that exceeds the engine's key limit is
+//! stored as the value. Entries of overwritten or removed records are stale. The sweeper drops them
+//! when they are due, or earlier if they become the majority.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -15,17 +15,16 @@ use tokio::time::Instant;
 use super::record::RecordHead;
 use super::{RecordKey, Store, StoreError};
 
-/// The longest key that the engine takes.
+/// The longest key that the engine accepts.
 const MAX_ENGINE_KEY_BYTES: usize = 65_535;
 const EXPIRY_BYTES: usize = 8;
-/// Entries that one commit prunes, and the time after which it takes no more: other writers wait,
-/// and checking an entry loads its record, which may be large.
+/// Limits on the entries checked and the time spent per pruning commit. Other writers are blocked
+/// meanwhile, and checking an entry loads its record, which may be large.
 const MAX_PRUNED_ENTRIES: usize = 256;
 const MAX_PRUNE_TIME: Duration = Duration::from_millis(5);
 /// Fewer stale entries are not worth a pass over the index.
 const MIN_STALE_ENTRIES: u64 = 10_000;
 
-/// Key and value of an index entry.
 pub(super) fn index_entry(expiry_ms: u64, key: &RecordKey) -> (Bytes, Bytes) {
     let mut key = key.as_bytes().clone();
     let rest = key.split_off(key.len().min(MAX_ENGINE_KEY_BYTES - EXPIRY_BYTES));
@@ -42,7 +41,7 @@ pub(super) fn decode_entry(key: &[u8], rest: &[u8]) -> Option<(u64, RecordKey)> 
 }
 
 impl Store {
-    /// The keys of the index entries from this expiry on. Their records may be gone.
+    /// Iterates over the indexed keys that expire at or after `expiry_ms`, including stale ones.
     pub fn indexed_from(
         &self,
         expiry_ms: u64,
@@ -53,7 +52,7 @@ impl Store {
         entries.filter_map(move |entry| entry.map(key_of).transpose())
     }
 
-    /// Drops the stale ones among these entries, for an expiry that never comes due.
+    /// Drops the stale index entries from `expiry_ms` on. For expiry times that never come due.
     pub fn prune_index_from(&self, expiry_ms: u64) -> Result<(), StoreError> {
         let after = Some(Bytes::copy_from_slice(&expiry_ms.to_be_bytes()));
         let mut sweeper = Sweeper { store: self.clone(), after };
@@ -62,33 +61,33 @@ impl Store {
     }
 }
 
-/// What a look at the index found.
+/// The result of one step of a sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Due {
-    /// Keys whose committed record has expired. They are to be looked at again by the executor,
-    /// which may have overwritten them since, or may not be allowed to remove them.
+    /// Keys whose committed record has expired. The executor must check each again, because it may
+    /// have overwritten the key since or may not be allowed to remove it.
     pub keys: Vec<RecordKey>,
-    /// Whether there may be more due now.
+    /// Whether more entries may be due.
     pub has_more: bool,
 }
 
-/// Goes through all due entries of the index, piece by piece, then begins again; so entries that
-/// nobody may remove at the moment do not hide those behind them.
+/// Cycles through the due entries of the expiry index in chunks, so that entries that cannot be
+/// removed yet do not block later ones.
 pub struct Sweeper {
     store: Store,
     after: Option<Bytes>,
 }
 
 impl Sweeper {
-    /// One that begins with the soonest expiry.
+    /// Creates a sweeper that starts at the earliest expiry.
     pub const fn new(store: Store) -> Self {
         Self { store, after: None }
     }
 
-    /// The next piece: a look at `limit` entries at most.
+    /// Checks up to `limit` due entries, dropping stale ones and returning the expired keys.
     pub fn next(&mut self, now_ms: u64, limit: usize) -> Result<Due, StoreError> {
         let end = now_ms.saturating_add(1).to_be_bytes();
-        // The time may have fallen since.
+        // The clock may have moved backwards since the last call.
         let after = self.after.as_deref().filter(|after| **after < end[..]);
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let entries = self.store.engine.scan(Table::Expiry, from, Bound::Excluded(&end));
@@ -117,7 +116,7 @@ impl Sweeper {
         entries.map_while(Result::ok).nth(usize::try_from(enough).unwrap_or(usize::MAX)).is_some()
     }
 
-    /// Drops the stale ones among the next `limit` entries, due or not; whether more may follow.
+    /// Drops the stale entries among the next `limit`, due or not. Returns whether more may follow.
     pub fn prune(&mut self, limit: usize) -> Result<bool, StoreError> {
         let after = self.after.take();
         let from = after.as_deref().map_or(Bound::Unbounded, Bound::Excluded);
@@ -125,7 +124,7 @@ impl Sweeper {
         let entries = entries.take(limit).collect::<Result<Vec<_>, _>>()?;
         let mut last =
             entries.last().filter(|_| entries.len() == limit).map(|(key, _)| key.clone());
-        // No commit may come in between: it could give a key the same expiry again.
+        // Check under the commit lock, because a commit could give a key the same expiry again.
         self.store.change(|_| {
             let (mut stale, began) = (Vec::new(), Instant::now());
             for (entry_key, rest) in entries {
@@ -148,14 +147,14 @@ impl Sweeper {
         let record = match self.store.records.get(key.as_bytes()) {
             Ok(Some(record)) => record,
             Ok(None) => return Ok(false),
-            // It stays, and those behind it have their turn.
+            // Keep the entry of an unreadable record, and continue with the following ones.
             Err(error) if !error.is_fatal() => return Ok(true),
             Err(error) => return Err(error),
         };
         match RecordHead::decode(&record) {
             Ok(head) => Ok(head.expiry_ms == Some(expiry_ms)),
             Err(error) => {
-                tracing::warn!(?key, %error, "a damaged record cannot expire");
+                tracing::warn!(?key, %error, "cannot expire a corrupt record");
                 Ok(false)
             }
         }

@@ -1,4 +1,4 @@
-//! Tests of the store.
+//! Tests of the store, and their shared fixtures.
 
 mod clock;
 mod crash;
@@ -38,7 +38,7 @@ const fn tombstone(version: u64) -> Record {
     Record { version, expiry_ms: None, kind: Kind::String, value: None }
 }
 
-/// A store on an engine in memory, which keeps word of what fails in the background.
+/// Creates a store that records background failures in the engine's [`engine::Faults`].
 fn memory_store(engine: &Arc<FaultyEngine>, durability: Durability) -> Store {
     let (engine, told) = (Arc::clone(engine), Arc::clone(engine));
     let on_failure: OnFailure = Arc::new(move |error| told.faults().told.push(error.to_string()));
@@ -68,12 +68,12 @@ fn apply(store: &Store, records: &[(RecordKey, Bytes)]) -> Result<Applied, Store
     store.apply_noting(records, |_, _| None)
 }
 
-/// The first piece of a sweep.
+/// Runs the first step of a sweep.
 fn due(store: &Store, now_ms: u64, limit: usize) -> Due {
     Sweeper::new(store.clone()).next(now_ms, limit).unwrap()
 }
 
-/// Blocks until a batch is released, or durable.
+/// Blocks until the watched batch number reaches `no`.
 fn wait_for(no: BatchNo, mut watched: watch::Receiver<BatchNo>) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     runtime.block_on(watched.wait_for(|reached| *reached >= no)).unwrap();

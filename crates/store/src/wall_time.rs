@@ -1,29 +1,29 @@
-//! Pure. The time by which records expire: that of the wall clock, without its short jumps.
+//! Pure. Filters brief jumps out of the wall clock, to give the time by which records expire.
 //!
-//! A wall clock may jump and jump back, as when a virtual machine is moved. A step counts once it
-//! has lasted; until then time goes on as before. A return to the time before the last step that
-//! counted is believed at once: so what is written after a clock is right again expires in time.
+//! A wall clock may jump and then jump back, for example when a virtual machine is migrated. A step
+//! is accepted only after it has persisted; until then, time advances as before. A step that
+//! reverts the last accepted one is accepted immediately, so that records written after the clock
+//! has been corrected expire on time.
 
-/// What the wall clock moves by less than this, beside running time, is no step: it counts at once.
+/// Smaller changes relative to the monotonic clock are not steps, and take effect immediately.
 pub(super) const STEP_MS: u64 = 100;
-/// How long a step has to last until it counts.
+/// How long a step must persist before it is accepted.
 const STEPOUT_MS: u64 = 2_000;
 
-/// See the module. What the wall clock is ahead of running time is its offset, in milliseconds;
-/// offsets wrap around, so that one below zero is none of its own.
+/// Tracks the offset of the wall clock from the monotonic clock, in milliseconds. Offsets use
+/// wrapping arithmetic, so negative ones need no special case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct WallTime {
     offset_ms: u64,
-    /// The offset before the last step that counted.
+    /// The offset before the last accepted step.
     before_ms: Option<u64>,
-    /// All steps that counted, added up.
+    /// The sum of all accepted steps.
     stepped_ms: u64,
-    /// An offset that does not count yet, and since when it is seen, in running time.
+    /// An offset that has not been accepted yet, and the monotonic time when it was first seen.
     step: Option<(u64, u64)>,
 }
 
 impl WallTime {
-    /// Believes the wall clock as it is.
     pub(super) const fn new(unix_ms: u64, running_ms: u64) -> Self {
         Self {
             offset_ms: unix_ms.wrapping_sub(running_ms),
@@ -33,7 +33,7 @@ impl WallTime {
         }
     }
 
-    /// The Unix time, given what the wall clock says, and for how long the process has run.
+    /// Returns the filtered Unix time, given readings of the wall clock and the monotonic clock.
     pub(super) fn now_ms(&mut self, unix_ms: u64, running_ms: u64) -> u64 {
         let offset_ms = unix_ms.wrapping_sub(running_ms);
         if is_same(offset_ms, self.offset_ms) {
@@ -54,18 +54,17 @@ impl WallTime {
         running_ms.wrapping_add(self.offset_ms)
     }
 
-    /// How far all steps that counted have moved the time, wrapping around below zero.
+    /// Returns the wrapping sum of all accepted steps.
     pub(super) const fn stepped_ms(&self) -> u64 {
         self.stepped_ms
     }
 
-    /// Whether the wall clock shows a time that does not count yet.
+    /// Whether the wall clock has made a step that has not been accepted yet.
     pub(super) const fn is_in_doubt(&self) -> bool {
         self.step.is_some()
     }
 }
 
-/// Whether there is no step between two offsets.
 fn is_same(one_ms: u64, other_ms: u64) -> bool {
     one_ms.wrapping_sub(other_ms).min(other_ms.wrapping_sub(one_ms)) < STEP_MS
 }
@@ -76,8 +75,8 @@ mod tests {
 
     const HOUR_MS: i64 = 3_600_000;
 
-    /// Asks every 100 ms, the wall clock being ahead by so much for so long. At the end of each
-    /// such time: how far off the answer is, and whether there is doubt.
+    /// Reads the time every 100 ms through phases of (duration, wall clock error). Returns the
+    /// error of the filtered time at the end of each phase, and whether a step is pending.
     fn run(begins_ahead_ms: i64, phases: &[(u64, i64)]) -> Vec<(i64, bool)> {
         let unix_ms = |running_ms: u64, ahead_ms| 10 * HOUR_MS + running_ms as i64 + ahead_ms;
         let (mut time, mut running_ms) = (WallTime::new(unix_ms(0, begins_ahead_ms) as u64, 0), 0);
@@ -94,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_step_counts_once_it_has_lasted_and_the_way_back_at_once() {
+    fn a_step_is_accepted_after_a_delay_and_its_reversal_immediately() {
         for step_ms in [HOUR_MS, -HOUR_MS] {
             let jump = [(STEPOUT_MS, step_ms), (100, 0)];
             assert_eq!(run(0, &jump.repeat(9)), [(0, true), (0, false)].repeat(9));
@@ -113,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn a_clock_before_the_epoch_of_the_process_is_a_time_as_any() {
+    fn a_negative_offset_is_handled_like_any_other() {
         let mut time = WallTime::new(5, 1_000);
         assert_eq!(time.now_ms(1_005, 2_000), 1_005);
         assert_eq!(time.now_ms(HOUR_MS as u64, 2_100), 1_105);

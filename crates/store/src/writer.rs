@@ -1,5 +1,5 @@
-//! Shell. The data thread's view of the store: its own writes are seen at once, and every answer
-//! gets the number of the batch that it has to wait for.
+//! Shell. The data thread's view of the store. Reads see uncommitted writes, and report the batch
+//! that must be released before their result may be sent to a client.
 
 use std::collections::{BTreeMap, VecDeque, btree_map};
 use std::iter::Peekable;
@@ -12,25 +12,25 @@ use super::commit_queue::Sealed;
 use super::record::key_range;
 use super::{BatchNo, Op, Patience, Record, RecordKey, Store, StoreError, decode};
 
-/// Takes writes into the open batch. There is one, on the data thread.
+/// Collects writes into batches. Each store has one writer, which the data thread owns.
 ///
-/// A batch that is neither sealed nor empty when the writer is dropped is lost.
+/// Dropping the writer discards any writes in the open batch.
 pub struct Writer {
     store: Store,
-    /// Writes of batches that are not released yet: the newest one of each key.
+    /// The newest write of each key in the unreleased batches.
     overlay: BTreeMap<RecordKey, Pending>,
     open: BatchNo,
     ops: Vec<Op>,
     sealed: VecDeque<Sealed>,
-    /// Of the open batch and the sealed ones.
+    /// Total size of the open batch and the unreleased sealed ones.
     n_pending_bytes: usize,
 }
 
 struct Pending {
     batch: BatchNo,
-    /// Its place in the batch.
+    /// Index of the operation in its batch.
     index: usize,
-    /// The encoded record; `None` where it was removed.
+    /// The encoded record, or `None` for a removal.
     record: Option<Bytes>,
 }
 
@@ -40,14 +40,14 @@ impl Writer {
         Self { store, overlay, open: 1, ops: Vec::new(), sealed, n_pending_bytes: 0 }
     }
 
-    /// The store beneath.
+    /// Returns the underlying store.
     #[inline]
     pub const fn store(&self) -> &Store {
         &self.store
     }
 
-    /// The newest record of a key, and the batch on which that answer depends; 0 where it depends
-    /// on none that is not released.
+    /// Returns the newest record of a key and the unreleased batch that wrote it, or 0 if the
+    /// result depends on no unreleased batch.
     #[inline]
     pub fn get(&mut self, key: &RecordKey) -> Result<(Option<Record>, BatchNo), StoreError> {
         self.forget_released();
@@ -56,7 +56,7 @@ impl Writer {
         Ok((record, pending.batch))
     }
 
-    /// Makes a change in the open batch.
+    /// Adds an operation to the open batch.
     #[inline]
     pub fn write(&mut self, op: Op) {
         self.n_pending_bytes += op.n_bytes();
@@ -74,7 +74,8 @@ impl Writer {
         }
     }
 
-    /// The newest records of a range after a key, in point order, removed ones left out.
+    /// Iterates over the records of `range` after the key `after` in point order, taking unreleased
+    /// writes and removals into account.
     pub fn scan_from(&mut self, range: RingRange, after: Option<&RecordKey>) -> WriterScan<'_> {
         self.forget_released();
         let committed: CommittedScan = Box::new(self.store.scan(range, after));
@@ -83,20 +84,20 @@ impl Writer {
         WriterScan { committed: committed.peekable(), pending, depends_on: 0 }
     }
 
-    /// The batch that takes writes now.
+    /// Returns the number of the open batch.
     #[inline]
     pub const fn open_batch(&self) -> BatchNo {
         self.open
     }
 
-    /// The newest batch that has a write; 0 before the first one.
+    /// Returns the newest non-empty batch, or 0 if nothing has been written.
     #[inline]
     pub fn last_batch(&self) -> BatchNo {
         if self.ops.is_empty() { self.open - 1 } else { self.open }
     }
 
-    /// Closes the open batch, if there is anything in it, and sends it on its way. Called at the
-    /// end of each tick. Where it could be committed with this patience it is released after.
+    /// Submits the open batch and returns its number, or `None` if it is empty. Called at the end
+    /// of each tick. If the batch can be committed inline, it is released before this returns.
     pub fn seal(&mut self, patience: Patience) -> Option<BatchNo> {
         if self.ops.is_empty() {
             return None;
@@ -112,14 +113,14 @@ impl Writer {
         Some(no)
     }
 
-    /// Memory of the writes that are not released; to be bounded by not taking more of them.
+    /// Returns the memory used by unreleased writes. The caller must limit it with backpressure.
     #[inline]
     pub fn pending_bytes(&mut self) -> usize {
         self.forget_released();
         self.n_pending_bytes
     }
 
-    /// Drops what the engine can answer by now.
+    /// Drops released batches from the overlay, since the engine now serves their writes.
     #[inline]
     fn forget_released(&mut self) {
         if self.sealed.is_empty() {
@@ -144,7 +145,7 @@ impl Writer {
 
 type CommittedScan = Box<dyn Iterator<Item = Result<(RecordKey, Bytes), StoreError>> + Send>;
 
-/// Committed records and pending writes in one order; see [`Writer::scan_from`].
+/// The iterator of [`Writer::scan_from`], which merges committed records with pending writes.
 pub struct WriterScan<'a> {
     committed: Peekable<CommittedScan>,
     pending: Peekable<btree_map::Range<'a, RecordKey, Pending>>,
@@ -152,7 +153,7 @@ pub struct WriterScan<'a> {
 }
 
 impl WriterScan<'_> {
-    /// The newest batch on which what the scan has told so far depends, removals included.
+    /// Returns the newest batch that the results so far depend on, including through removals.
     pub const fn depends_on(&self) -> BatchNo {
         self.depends_on
     }

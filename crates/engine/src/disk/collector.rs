@@ -16,18 +16,18 @@ use crate::tables::Pass;
 
 /// The pause after an estimate is at least this many times as long as the estimate took.
 const PAUSE_FACTOR: u32 = 50;
-/// The longest wait for the log, because the commit that holds it may be waiting for this thread.
+/// Timeout for the WAL lock, because the commit that holds it may be waiting for this thread.
 const MAX_LOG_WAIT: Duration = Duration::from_millis(100);
-/// One step may write this fraction of the free space. The replicas on a volume see the same
-/// deletions and collect at the same time, and clients' writes must not be refused because of that.
+/// A step may write the free space divided by this. Replicas on a volume see the same deletions and
+/// collect at the same time, which must not cause client writes to be refused.
 const FREE_SPACE_SHARES: u64 = 12;
-/// Intervals without a collection after one that failed, or may have left garbage behind.
+/// Intervals to skip after a collection that failed or may have left garbage behind.
 const BACKOFF_INTERVALS: u32 = 12;
 
 /// The state of garbage collection.
 pub(super) struct Collector {
     next_estimate: Instant,
-    /// Set during a collection. It waits until the memtables before this journal are in tables.
+    /// Set during a collection, which waits until the memtables before this WAL number are flushed.
     journal: Option<u64>,
     /// Whether the collection has needed more than one step.
     is_incremental: bool,
@@ -51,14 +51,14 @@ impl Collector {
         }
     }
 
-    /// Does the next piece of work; whether tables may have changed.
+    /// Runs the next step of garbage collection. Returns whether the SSTs may have changed.
     pub(super) fn step(&mut self, shared: &Shared, pass: &mut Pass) -> Result<bool, StoreError> {
         let stepped = self.try_step(shared, pass);
         if stepped.is_err() {
             self.back_off(shared);
         }
         match stepped {
-            // Regular compaction may not need the damaged table, so it goes on.
+            // Regular compaction may not need the corrupt SST, so it can continue.
             Err(error) if !error.is_fatal() => {
                 shared.read_failures.note(&error);
                 Ok(false)
@@ -86,7 +86,7 @@ impl Collector {
         Ok(true)
     }
 
-    /// Starts or ends a collection.
+    /// Estimates the garbage, and starts or stops a collection accordingly.
     fn estimate(&mut self, shared: &Shared) -> Result<(), StoreError> {
         let began = Instant::now();
         let garbage = shared.tables.garbage(|table, key| {
@@ -112,14 +112,14 @@ impl Collector {
 }
 
 impl Shared {
-    /// The journal number of the oldest memtable that is not in tables yet.
+    /// Returns the WAL number of the oldest unflushed memtable.
     fn oldest_memtable(&self) -> u64 {
         let memtables = self.memtables.read();
         memtables.full.back().unwrap_or(&memtables.active).journal
     }
 
-    /// Has the active memtable written out, and returns the journal number of the one after it.
-    /// `None` if commits are waiting for tables to be written.
+    /// Queues the active memtable for flushing unless it is empty, and returns the WAL number that
+    /// is active afterwards. Returns `None` if commits are stalled or about to stall.
     fn flush_active(&self) -> Result<Option<u64>, StoreError> {
         let Some(mut log) = self.log.try_lock_for(MAX_LOG_WAIT) else { return Ok(None) };
         let memtables = self.memtables.read();
@@ -133,8 +133,8 @@ impl Shared {
         Ok(Some(self.begin_memtable(&mut log)?.journal))
     }
 
-    /// Journals that were kept for a lagging replica would otherwise stay until the next write-out,
-    /// which never comes in an idle store.
+    /// WAL files that were retained for a lagging replica would otherwise remain until the next
+    /// flush, which never happens in an idle store.
     fn remove_released_journals(&self) -> Result<(), StoreError> {
         let kept = self.kept_journals.load(Ordering::Relaxed);
         if kept != u64::MAX {

@@ -1,4 +1,5 @@
-//! Shell. The thread that compacts tables, also where some of them cannot be read.
+//! Shell. The compaction thread. It keeps the store writable for as long as possible even if some
+//! SSTs are unreadable.
 
 use std::time::Duration;
 
@@ -9,26 +10,26 @@ use super::{Shared, Work};
 use crate::StoreError;
 use crate::tables::Pass;
 
-/// With so many tables that overlap, full memtables wait for a compaction.
+/// Number of level 0 runs at which flushes stall until a compaction has finished.
 const MAX_UNSORTED: usize = 30;
-/// The same on a full volume, where each of them takes space that a compaction needs.
+/// The level 0 limit on a full volume, where each run takes space that compaction needs.
 const MAX_UNSORTED_IF_FULL: usize = 4;
-/// The same where one of them cannot be read; a list of tables has room for 255.
+/// The level 0 limit if one of its SSTs is unreadable. A manifest can hold 255 runs per level.
 const MAX_UNMERGED: usize = 200;
-/// For so long no compaction tries again what it could not read.
+/// Delay before retrying a compaction that hit a read error.
 const PAUSE: Duration = Duration::from_secs(300);
 
-/// What is compacted. Each read that fails takes one away for a while.
+/// Which SSTs are compacted. Each read error temporarily narrows the scope by one step.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Reach {
     All,
-    /// New tables with each other, when there are so many that writes would wait.
+    /// Only level 0 with itself, and only when writes would otherwise stall.
     New,
     Nothing,
 }
 
 impl Work {
-    /// With so many tables that overlap nothing is written out.
+    /// Returns the number of level 0 runs at which flushes stall.
     pub(super) const fn max_unsorted(&self) -> usize {
         match (self.is_unmerged, self.is_full) {
             (true, _) => MAX_UNMERGED,
@@ -69,7 +70,7 @@ impl Shared {
                 Reach::New => self.tables.merge_new(max_unsorted),
                 Reach::Nothing if self.tables.n_unsorted() < MAX_UNMERGED => Ok(false),
                 Reach::Nothing => {
-                    let why = "the newest tables cannot be read, and no more fit beside them";
+                    let why = "level 0 is full and cannot be compacted because of a read error";
                     return Err(StoreError::Stopped(why.to_owned()));
                 }
             };

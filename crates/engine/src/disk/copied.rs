@@ -1,5 +1,6 @@
-//! Shell. The engine as the disk of one of several copies of a server: all of them decide what is
-//! committed. Journals hold the common log, and are kept for copies that were away.
+//! Shell. The engine's interface for a replica of a replicated shard. The WAL serves as the Raft
+//! log: entries are appended first and applied once the group has committed them. WAL files are
+//! retained so that lagging replicas can catch up.
 
 use std::path::Path;
 use std::sync::atomic::Ordering;
@@ -13,23 +14,23 @@ use crate::journal::{Place, read_body};
 use crate::recovery::recover_log;
 use crate::{Change, Checkpoint, Engine as _, OnFailure, OpenError, StoreConfig, StoreError};
 
-/// A copy cannot slow down the leader. It waits only where it is so far behind.
+/// A follower cannot slow down its leader, so applying entries tolerates a longer flush backlog.
 const MAX_FULL_OF_COPY: usize = 4 * MAX_FULL;
 
-/// What the engine's files say of the log.
+/// The state of the Raft log found when opening a replica's engine.
 pub struct Logged {
-    /// The last entry whose changes are in tables.
+    /// The last entry that has been flushed to SSTs.
     pub in_tables: Position,
-    /// All that is in journals, in the order of writing: an entry takes the place of earlier ones
-    /// from its index on.
+    /// All entries in the WAL, in write order. Each entry supersedes earlier ones with the same or
+    /// a higher index.
     pub entries: Vec<(Position, Place)>,
-    /// Those of them that the caller has asked for.
+    /// The entries that the caller's `marks` predicate selected.
     pub marked: Vec<Position>,
 }
 
 impl DiskEngine {
-    /// As [`DiskEngine::open`]. Nothing is applied but what is in tables. `marks` picks entries by
-    /// their changes, so that nobody has to read the log again to find them.
+    /// Like [`DiskEngine::open`], but does not replay the WAL, whose entries may be uncommitted.
+    /// `marks` selects entries by their changes, which saves the caller a second pass over the log.
     pub fn open_copied(
         dir: &Path,
         config: StoreConfig,
@@ -49,23 +50,23 @@ impl DiskEngine {
         Ok((engine.with_threads(on_failure)?, Logged { in_tables, entries, marked }))
     }
 
-    /// The last entry of the log.
+    /// Returns the position of the last log entry.
     pub fn last_position(&self) -> Position {
         self.shared.log.lock().last()
     }
 
-    /// Journals from this one on stay.
+    /// Retains the WAL files numbered `first` and higher, even after they have been flushed.
     pub fn keep_journals(&self, first: u64) {
         self.shared.kept_journals.store(first, Ordering::Relaxed);
     }
 
-    /// The last entry whose changes are in tables.
+    /// Returns the position of the last entry that has been flushed to SSTs.
     pub fn in_tables(&self) -> Result<Position, OpenError> {
         last_in_tables(&self.shared.dir, &self.shared.tables)
     }
 
-    /// Writes an entry, in the form of a frame's body. It is on disk after the next
-    /// [`super::Engine::sync`], which `syncs` announces.
+    /// Appends an entry with an already encoded body. The entry is durable after the next
+    /// [`super::Engine::sync`]; `syncs` is a hint that one will follow immediately.
     pub fn log_entry(
         &self,
         position: Position,
@@ -75,7 +76,7 @@ impl DiskEngine {
         let shared = &self.shared;
         let mut log = shared.log.lock();
         if position.index <= log.last().index {
-            // Else the next start would miss what gives way here.
+            // Otherwise recovery would report the superseded entries as lost.
             log.forget_from(position.index);
             shared.last_sync.lock().forget_from(position.index)?;
         }
@@ -85,12 +86,12 @@ impl DiskEngine {
         Ok(place)
     }
 
-    /// What an entry of the log holds.
+    /// Reads the body of a log entry from the WAL.
     pub fn read_entry(&self, place: Place) -> Result<Bytes, StoreError> {
         Ok(read_body(&self.shared.dir, place)?)
     }
 
-    /// Makes changes that are committed, up to the entry at this position.
+    /// Applies the committed changes of the entries up to `position` to the memtable.
     pub fn apply(&self, changes: &[Change], position: Position) -> Result<(), StoreError> {
         let mut log = self.shared.log.lock();
         self.shared.memtable_with_room(&mut log, MAX_FULL_OF_COPY)?.apply(changes);
@@ -98,7 +99,7 @@ impl DiskEngine {
         Ok(())
     }
 
-    /// Waits while too much is to be written out for more changes.
+    /// Blocks while the flush backlog is too long to accept more changes.
     pub fn wait_for_room(&self) -> Result<(), StoreError> {
         let mut work = self.shared.work.lock();
         let waits = |work: &mut super::Work| work.stopped.is_none() && !self.is_calm();
@@ -106,8 +107,8 @@ impl DiskEngine {
         work.check()
     }
 
-    /// Goes on after this entry, with nothing of what was in the log, and brings all that is
-    /// applied to tables.
+    /// Discards the log's tail so that it continues after `position`, and flushes all applied
+    /// changes to SSTs.
     pub fn flush(&self, position: Position) -> Result<(), StoreError> {
         let mut log = self.shared.log.lock();
         log.applied = position;
@@ -116,7 +117,7 @@ impl DiskEngine {
         self.write_all_out()
     }
 
-    /// Tables with all that is applied by now, and perhaps more.
+    /// Flushes the memtables and returns a checkpoint with at least the changes applied so far.
     pub fn checkpoint(&self) -> Result<Checkpoint, StoreError> {
         if !planted::is(Bug::FillSkipsLastWrites) {
             self.write_all_out()?;
@@ -124,7 +125,7 @@ impl DiskEngine {
         Ok(self.shared.tables.checkpoint()?)
     }
 
-    /// About how much it holds, at most.
+    /// Returns an approximate upper limit of the data size in bytes: memtables plus SSTs.
     pub fn n_bytes(&self) -> u64 {
         let in_memory: u64 =
             self.shared.memtables.read().newest_first().map(|it| it.n_bytes()).sum();

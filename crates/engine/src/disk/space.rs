@@ -1,8 +1,8 @@
-//! Shell. What the engine does on a volume that is full.
+//! Shell. Reclaims space when the volume is full.
 //!
-//! A deletion frees nothing before it has reached the tables that hold what it deletes. So
-//! memtables with deletions are written out early, and tables are merged that otherwise would be
-//! left alone.
+//! A deletion frees no space until it is compacted with the SST that holds the deleted record. The
+//! engine therefore flushes memtables with deletions early, and runs compactions that it would
+//! otherwise skip.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use tokio::time::Instant;
 use super::{MAX_FULL, Shared, Work};
 use crate::StoreError;
 
-/// Between two times that deletions are brought to the tables.
+/// Minimum interval between early flushes of deletions.
 const FLUSH_PAUSE: Duration = Duration::from_secs(5);
-/// Between two attempts to write tables.
+/// Delay before retrying a flush or compaction that ran out of space.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 impl Shared {
-    /// See [`Engine::manage_space`](super::Engine::manage_space).
+    /// Implements [`Engine::manage_space`](super::Engine::manage_space).
     pub(super) fn manage_space(&self, is_full: bool) -> Result<(), StoreError> {
         self.reserve.maintain()?;
         let mut is_due = false;
@@ -32,8 +32,8 @@ impl Shared {
         Ok(())
     }
 
-    /// Has the newest memtable written out, if it holds any deletion, and few others wait for that;
-    /// whether it did.
+    /// Queues the active memtable for flushing if it contains a deletion and the flush queue has
+    /// room. Returns whether it did.
     fn flush_removals(&self) -> Result<bool, StoreError> {
         let mut log = self.log.lock();
         let memtables = self.memtables.read();
@@ -45,8 +45,8 @@ impl Shared {
         Ok(is_due)
     }
 
-    /// The outcome of writing tables; `None` where there was no space, and it is to be tried again.
-    /// By then the reserve was given up, or a while has passed.
+    /// Handles the result of a flush or compaction. If it ran out of space, releases the reserve or
+    /// sleeps briefly, and returns `None` so that the caller retries.
     pub(super) fn unless_no_space<T>(
         &self,
         written: Result<T, StoreError>,
@@ -54,7 +54,7 @@ impl Shared {
         match written {
             Err(error) if error.is_no_space() => {
                 if !self.reserve.give_up() {
-                    tracing::warn!(%error, "no space to write tables; trying again");
+                    tracing::warn!(%error, "no space for a flush or compaction; retrying");
                     let goes_on = |work: &mut Work| work.stopped.is_none();
                     self.changed.wait_while_for(&mut self.work.lock(), goes_on, RETRY_PAUSE);
                 }

@@ -1,4 +1,4 @@
-//! Shell. The data blocks of a table, read from its index alone.
+//! Shell. Lists the data blocks of an SST by reading only its index.
 
 use std::fs::File;
 
@@ -7,8 +7,8 @@ use lsm_tree::table::{Block, BlockHandle, IndexBlock, KeyedBlockHandle};
 
 /// The size and the last key of each data block, in order. Bypasses the block cache.
 ///
-/// A block ends with the entry that fills it. So the last keys are a sample of the entries that is
-/// weighted by size, and every large value is in it.
+/// A block ends with the entry that fills it. The last keys are therefore a size-weighted sample of
+/// the entries, which includes every large value.
 pub(super) fn data_blocks(table: &lsm_tree::Table) -> lsm_tree::Result<Vec<KeyedBlockHandle>> {
     let file = File::open(&*table.path)?;
     let read = |handle: BlockHandle| -> lsm_tree::Result<Vec<KeyedBlockHandle>> {

@@ -11,12 +11,12 @@ use crate::row_cache::Lookup;
 use crate::table_list::read_error;
 use crate::{StoreError, Table};
 
-/// Samples over all trees. The standard error of the dead share is below 5 percentage points.
+/// Number of samples across all trees. The standard error is below 5 percentage points.
 const SAMPLES: u64 = 128;
 
 impl Tables {
-    /// Checks the entries at evenly spaced byte offsets. `is_in_memory` says whether a memtable has
-    /// a newer entry for a key.
+    /// Estimates the garbage by sampling entries at evenly spaced byte offsets. `is_in_memory`
+    /// returns whether a memtable has a newer entry for a key.
     pub(in super::super) fn garbage(
         &self,
         is_in_memory: impl Fn(Table, &[u8]) -> bool,

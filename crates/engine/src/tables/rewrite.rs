@@ -1,9 +1,9 @@
-//! Shell. Frees the space of dead entries in the last level of a tree, one table at a time.
+//! Shell. Reclaims dead entries from the last level of a tree, one SST at a time.
 //!
-//! lsm-tree merges a table with what it overlaps in the next level, or a whole tree at once, and
-//! needs space for the result beside its sources. On a full volume there is none. So a table of the
-//! last level is replaced by a copy without the entries that newer tables override, which takes the
-//! space of one table at most.
+//! lsm-tree merges an SST with the overlapping ones in the next level, or a whole tree at once, and
+//! needs space for the output while the input still exists. A full volume lacks that space. This
+//! module instead replaces a last-level SST with a copy that omits the entries shadowed by newer
+//! SSTs, which needs space for at most one SST.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use super::blocks::data_blocks;
 use super::{NEWEST, Tables, Tree};
 use crate::{StoreError, Table};
 
-/// A table is replaced if one byte in so many is dead.
+/// An SST is rewritten if at least one in this many bytes is dead.
 const MAX_BYTES_PER_DEAD: u64 = 32;
-/// The longest key that lsm-tree takes.
+/// The longest key that lsm-tree accepts.
 const MAX_KEY_BYTES: usize = u16::MAX as usize;
 
 /// The progress of reclaiming space.
@@ -31,33 +31,33 @@ pub(in super::super) struct Pass {
 /// One pass over the tables of a tree's last level.
 #[derive(Debug, Default)]
 struct TreePass {
-    /// Up to where it has come.
+    /// The largest key processed so far.
     done: Option<UserKey>,
-    /// The list of tables at its start. With another one at its end a new pass follows: deletions
-    /// may have come for tables that this one had passed.
+    /// The manifest number at the start of the pass. If it differs at the end, another pass
+    /// follows, because new deletions may affect SSTs that were already processed.
     began: Option<u64>,
 }
 
-/// What came of the next table.
+/// The result of processing one SST.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rewritten {
-    /// A copy has its place, or nothing where all of it was dead.
+    /// The SST was replaced by a smaller copy, or dropped if all of it was dead.
     Replaced,
-    /// It is left as it is.
+    /// The SST was left unchanged.
     Kept,
-    /// A newer table lies within its range: lsm-tree can merge the two.
+    /// A newer SST lies within its key range, so a regular compaction can merge the two.
     Mergeable,
-    /// There is nothing to do until tables change.
+    /// There is nothing to do until the tree changes.
     End,
 }
 
 impl Tables {
-    /// Goes on with a pass until something is to be done or was done, or to its end.
+    /// Continues the pass until an SST is replaced or needs a compaction, or the pass ends.
     pub(super) fn rewrite_next(&self, pass: &mut Pass) -> Result<Rewritten, StoreError> {
         for table in [Table::Records, Table::Expiry, Table::Heads] {
             let (tree, pass) = (&self.trees[table as usize], &mut pass.trees[table as usize]);
             loop {
-                // Nothing newer may be written out between deciding what is dead and its effect.
+                // No flush may run between finding the dead entries and dropping them.
                 match self.compact_alone(tree, || rewrite_after(tree, pass))? {
                     Rewritten::Kept => {}
                     Rewritten::End => break,
@@ -72,7 +72,7 @@ impl Tables {
 fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten> {
     let levels = tree.lsm.current_version();
     let last = levels.level_count().saturating_sub(1);
-    // The copy passes through the first level alone.
+    // The copy passes through level 0, which must otherwise be empty.
     let is_free = levels.level(0).is_some_and(|first| first.is_empty());
     if !is_free || pass.done.is_none() && pass.began == Some(levels.id()) {
         return Ok(Rewritten::End);
@@ -100,8 +100,8 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten
         |entry: &InternalValue| !entry.is_tombstone() && !dead.contains(&entry.key.user_key);
     let mut left = old.iter().filter(|entry| entry.as_ref().map_or(true, is_left)).peekable();
     if left.peek().is_some() {
-        // To drop the old table is to drop all that lies within its range, so the copy has to reach
-        // beyond it. No record has this key, as its point would be another one.
+        // Dropping the old SST drops every SST within its key range, so the copy must extend past
+        // that range. No record has the added key, because it would hash to a different point.
         let beyond = [range.max().as_ref(), &[0]].concat();
         let end = InternalValue::new_tombstone(beyond, old.get_highest_seqno());
         let copy = tree.lsm.flush_to_tables(left.chain([Ok(end)]))?;
@@ -112,15 +112,16 @@ fn rewrite_after(tree: &Tree, pass: &mut TreePass) -> lsm_tree::Result<Rewritten
         tree.lsm.register_tables(&copy, None, None, &[], NEWEST)?;
     }
     tree.lsm.drop_range(range.min().clone()..=range.max().clone())?;
-    // No newer table has any of the copy's keys, so it may lie below all of them. Also without a
-    // copy this lets go of the old table.
+    // No newer SST has any of the copy's keys, so the copy can move below all of them. Even without
+    // a copy, this step is needed to release the old SST.
     let last = u8::try_from(last).unwrap_or(u8::MAX);
     tree.lsm.compact(Arc::new(MoveDown(0, last)), NEWEST)?;
     tree.renew();
     Ok(Rewritten::Replaced)
 }
 
-/// The keys that these tables have in a range; `None` where one of them lies within it.
+/// Collects the keys that `tables` have in `range`. Returns `None` if an SST lies entirely within
+/// it.
 fn keys_within<'a>(
     tables: impl Iterator<Item = &'a lsm_tree::Table>,
     range: &KeyRange,
@@ -139,7 +140,7 @@ fn keys_within<'a>(
     Ok(Some(keys))
 }
 
-/// Whether enough of a table is dead. It is not read if its index rules that out.
+/// Whether enough of an SST is dead to rewrite it. Avoids reading the data if the index suffices.
 fn is_worth_it(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Result<bool> {
     // A table of tombstones may have been moved here unmerged. One tombstone ends every copy.
     let n_tombstones = table.tombstone_count().saturating_sub(1);
@@ -148,7 +149,7 @@ fn is_worth_it(table: &lsm_tree::Table, dead: &HashSet<UserKey>) -> lsm_tree::Re
         return Ok(false);
     }
     if n_dead < table.metadata.item_count / MAX_BYTES_PER_DEAD {
-        // They are few, but may be large.
+        // Few entries are dead, but they may be large.
         let blocks = data_blocks(table)?.into_iter().filter(|it| dead.contains(it.end_key()));
         let dead_bytes: u64 = blocks.map(|block| u64::from(block.size())).sum();
         if dead_bytes < table.metadata.file_size / MAX_BYTES_PER_DEAD {

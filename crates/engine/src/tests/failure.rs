@@ -1,11 +1,11 @@
-//! A thread of the engine that fails.
+//! Tests of failures in background threads.
 
 use std::sync::mpsc;
 
 use super::*;
 
 #[test]
-fn a_failure_in_the_background_is_told_before_the_next_commit() {
+fn a_background_failure_is_reported_before_the_next_commit() {
     let dir = tempfile::tempdir().unwrap();
     let (told, failures) = mpsc::channel();
     let on_failure: OnFailure = Arc::new(move |error| told.send(error.to_string()).unwrap());
@@ -21,9 +21,9 @@ fn a_failure_in_the_background_is_told_before_the_next_commit() {
     assert_eq!(refused.to_string(), failure);
 }
 
-/// A copy applies only the entries after those that its tables claim.
+/// A replica replays only the entries after the flushed position.
 #[test]
-fn tables_claim_no_commit_of_which_a_part_is_missing() {
+fn a_partial_flush_does_not_advance_the_flushed_position() {
     for table in [Table::Records, Table::Expiry, Table::Heads] {
         let ((dir, tables), memtable) = (new_tables(), Memtable::new(0));
         memtable.apply(&[Change::Put(table, "key".into(), "value".into())]);

@@ -1,4 +1,4 @@
-//! The form of journals.
+//! Tests of the WAL file format.
 
 use proptest::prelude::*;
 
@@ -25,7 +25,6 @@ fn last_change() -> Vec<Change> {
     vec![put("last", "")]
 }
 
-/// A journal with two frames, as it is on disk.
 fn journal() -> Vec<u8> {
     let (mut journal, mut frame) = (HEAD.encode(), Vec::new());
     encode_frame(|body| encode_changes(&changes(), body), FIRST, 0, HEAD.salt, &mut frame);
@@ -41,7 +40,6 @@ fn journal() -> Vec<u8> {
     journal
 }
 
-/// The head of a journal, and its two frames.
 fn read(journal: &'static [u8]) -> (Head, [Frame<'static>; 2]) {
     let head = Head::decode(journal).unwrap();
     let first = Frame::read(&journal[HEAD_BYTES..], &head).unwrap();
@@ -50,12 +48,12 @@ fn read(journal: &'static [u8]) -> (Head, [Frame<'static>; 2]) {
     assert_eq!(bodies.map(|body| decode_changes(body).unwrap()), [changes(), last_change()]);
     assert_eq!((first.on_disk, last.on_disk), (0, (HEAD_BYTES + first.len()) as u64));
     let other = Head { salt: 0, ..head };
-    assert_eq!(Frame::read(&journal[HEAD_BYTES..], &other), None, "of another journal");
+    assert_eq!(Frame::read(&journal[HEAD_BYTES..], &other), None, "wrong salt");
     (head, [first, last])
 }
 
 #[test]
-fn the_form_of_a_journal_is_that_of_format_2() {
+fn the_encoding_matches_the_format_2_fixture() {
     let written = journal();
     let fixture = include_bytes!("../fixtures/journal-v2.bin");
     assert!(written == fixture, "{}", written.escape_ascii());
@@ -65,14 +63,14 @@ fn the_form_of_a_journal_is_that_of_format_2() {
 }
 
 #[test]
-fn a_journal_of_format_1_is_read() {
+fn format_1_is_still_readable() {
     let (head, frames) = read(include_bytes!("../fixtures/journal-v1.bin"));
     assert_eq!(head, Head { format: 1, ..HEAD });
     assert_eq!(frames.map(|frame| frame.position), [Position::default(); 2]);
 }
 
 #[test]
-fn a_head_is_whole_or_refused() {
+fn a_truncated_or_corrupt_header_is_rejected() {
     let bytes = HEAD.encode();
     assert_eq!(bytes.len(), HEAD_BYTES);
     assert_eq!(Head::decode(&bytes[..HEAD_BYTES - 1]), Err(HeadError::Missing));
@@ -85,18 +83,18 @@ fn a_head_is_whole_or_refused() {
 }
 
 #[test]
-fn later_frames_are_found_behind_damage_and_values_do_not_pass_for_them() {
+fn only_complete_frames_with_the_right_salt_are_found_after_corruption() {
     let journal = journal();
     let second = journal.len() as u64 - 40 - 11;
     assert_eq!(most_on_disk(&journal[HEAD_BYTES + 1..], &HEAD), second);
     let other = Head { salt: HEAD.salt + 1, ..HEAD };
-    assert_eq!(most_on_disk(&journal[HEAD_BYTES + 1..], &other), 0, "another journal");
-    assert_eq!(most_on_disk(&journal[..journal.len() - 1], &HEAD), 0, "cut");
+    assert_eq!(most_on_disk(&journal[HEAD_BYTES + 1..], &other), 0, "wrong salt");
+    assert_eq!(most_on_disk(&journal[..journal.len() - 1], &HEAD), 0, "truncated");
 }
 
 proptest! {
     #[test]
-    fn what_is_no_list_of_changes_is_refused_and_never_a_panic(body: Vec<u8>) {
+    fn arbitrary_bytes_round_trip_or_are_rejected_without_panicking(body: Vec<u8>) {
         if let Some(changes) = decode_changes(Bytes::from(body.clone())) {
             let mut frame = Vec::new();
             encode_frame(|body| encode_changes(&changes, body), FIRST, 0, HEAD.salt, &mut frame);

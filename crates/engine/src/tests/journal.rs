@@ -1,4 +1,4 @@
-//! Journals as files.
+//! Tests of writing, rotating and syncing WAL files.
 
 use super::super::frame::{Before, Position};
 use super::super::journal::Log;
@@ -16,7 +16,7 @@ fn new_log() -> (TempDir, Log) {
 }
 
 #[test]
-fn a_journal_is_read_as_it_was_written_with_zeros_ahead_or_without() {
+fn commits_round_trip_with_and_without_zero_padding() {
     let dir = tempfile::tempdir().unwrap();
     for (number, syncs) in [(1, false), (2, true)] {
         let mut log =
@@ -39,7 +39,7 @@ fn a_journal_is_read_as_it_was_written_with_zeros_ahead_or_without() {
 }
 
 #[test]
-fn a_sync_covers_older_journals_and_later_commits_say_so() {
+fn a_sync_covers_older_files_and_later_frames_record_it() {
     let (dir, mut log) = new_log();
     let mut was_on_disk = Vec::new();
     for syncs in [false, true, false] {
@@ -62,7 +62,7 @@ fn a_sync_covers_older_journals_and_later_commits_say_so() {
 }
 
 #[test]
-fn what_came_during_a_sync_is_synced_by_the_next_one() {
+fn writes_during_a_sync_are_covered_by_the_next_sync() {
     let (_dir, mut log) = new_log();
     log.append(&[put("k", "v")], false).unwrap();
     let point = log.sync_point();
@@ -70,13 +70,13 @@ fn what_came_during_a_sync_is_synced_by_the_next_one() {
     log.append(&[put("k", "w")], false).unwrap();
     log.begin_next().unwrap();
     log.synced(&point);
-    assert_eq!(log.sync_point().journals.len(), 2, "the older one has grown since");
+    assert_eq!(log.sync_point().journals.len(), 2, "the older file grew after the sync point");
     log.sync_changes().unwrap();
     assert_eq!(log.sync_point().journals.len(), 1);
 }
 
 #[test]
-fn each_commit_has_the_next_position_also_in_the_next_journal() {
+fn positions_are_consecutive_across_rotations() {
     let dir = tempfile::tempdir().unwrap();
     let before = Position { term: 3, index: 8 };
     let mut log = Log::begin(dir.path(), 0, Before::default(), before).unwrap();

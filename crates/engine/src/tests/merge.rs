@@ -1,10 +1,10 @@
-//! Several sorted sources as one.
+//! Tests of the merging iterator.
 
 use super::super::merge::{Entry, Source};
 use super::*;
 use crate::StoreError;
 
-/// Of a text like `a=1 b ! c=2`, where `b` was removed, and then a read fails.
+/// Parses a source such as `a=1 b ! c=2`, in which `b` is a tombstone and `!` is a read error.
 fn source(text: &&str) -> Source {
     let entries = text.split_whitespace().map(|word| match word.split_once('=') {
         _ if word == "!" => Err(StoreError::Corrupt("x".into())),
@@ -15,7 +15,7 @@ fn source(text: &&str) -> Source {
 }
 
 #[test]
-fn the_newest_source_is_right_about_a_key_and_a_failure_ends_it() {
+fn the_newest_source_wins_and_an_error_ends_the_merge() {
     for (newest_first, expected) in [
         (&["a=1 c=1 e", "a=2 b=2 e=2", "a=3 c d=3 e=3"][..], "a=1 b=2 c=1 d=3"),
         (&["b", "", "a=3 b=3"], "a=3"),

@@ -1,4 +1,4 @@
-//! The engine on disk does what a sorted map does, whatever is in memory, in tables or on its way.
+//! Tests that the on-disk engine behaves like a sorted map across flushes and compactions.
 
 use std::collections::BTreeMap;
 
@@ -8,14 +8,14 @@ use super::*;
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// Puts or removals of so many keys from here on, in one commit.
+    /// Puts or removes `n_keys` consecutive keys in one commit.
     Commit {
         first: u8,
         n_keys: u8,
         is_put: bool,
         syncs: bool,
     },
-    /// Of so many keys from here on; the kinds of its bounds.
+    /// Scans `n_keys` consecutive keys; `kinds` selects the type of each bound.
     Scan {
         first: u8,
         n_keys: u8,
@@ -49,7 +49,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn a_sorted_map(steps in prop::collection::vec(step(), 1..60)) {
+    fn the_engine_behaves_like_a_sorted_map(steps in prop::collection::vec(step(), 1..60)) {
         let (dir, mut engine) = new_engine();
         let mut model = BTreeMap::new();
         for (version, step) in steps.into_iter().enumerate() {
@@ -57,7 +57,7 @@ proptest! {
                 Step::Commit { first, n_keys, is_put, syncs } => {
                     let (mut changes, value) = (Vec::new(), format!("{version:0200}"));
                     for key in (first..first + n_keys).map(key) {
-                        // A key may stand twice in a commit: the last change counts.
+                        // If a key occurs twice in a commit, the last change wins.
                         changes.extend([put(&key, "earlier"), remove(&key)]);
                         model.remove(&key);
                         if is_put {
@@ -91,7 +91,7 @@ proptest! {
 }
 
 #[test]
-fn readers_see_every_commit_while_memtables_are_written_out() {
+fn readers_see_every_commit_during_flushes() {
     let (dir, engine) = new_engine();
     let value = "v".repeat(300);
     for n in 0..5_000_u32 {
@@ -106,7 +106,7 @@ fn readers_see_every_commit_while_memtables_are_written_out() {
 }
 
 #[test]
-fn what_two_threads_write_in_haste_is_one_sorted_run() {
+fn a_parallel_flush_produces_one_sorted_run() {
     let (_dir, tables) = new_tables();
     let keys = (0..2_001).map(|n| format!("{n:05}"));
     for value in ["old", "new"] {
@@ -116,12 +116,12 @@ fn what_two_threads_write_in_haste_is_one_sorted_run() {
     }
     assert_eq!(tables.n_unsorted(), 2);
     let found: Vec<_> = all_of(&tables).collect();
-    assert!(found.iter().all(|(key, _)| key.is_unique()), "a key that is kept keeps no block");
+    assert!(found.iter().all(|(key, _)| key.is_unique()), "keys must not pin their blocks");
     let expected: Vec<_> = keys.map(|key| (key.into(), "new".into())).collect();
     assert_eq!(found, expected);
 }
 
-/// So many tables with the same keys.
+/// Flushes `n_tables` SSTs with the same keys.
 fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
     let (dir, tables) = new_tables();
     let changes: Vec<_> = keys.iter().map(|key| put(key, value)).collect();
@@ -130,7 +130,7 @@ fn overlapping(n_tables: u64, keys: &[&str], value: &str) -> (TempDir, Tables) {
 }
 
 #[test]
-fn a_value_that_was_read_is_shared_until_a_newer_table_or_a_compaction_replaces_it() {
+fn a_row_stays_cached_until_a_flush_or_compaction_replaces_it() {
     let (_dir, tables) = new_tables();
     let read = || tables.get(Table::Records, b"key").unwrap();
     for (change, value) in
@@ -142,7 +142,7 @@ fn a_value_that_was_read_is_shared_until_a_newer_table_or_a_compaction_replaces_
         write_out(&tables, &[put("a", ""), put("z", "")]);
         assert_eq!(read().map(|it| it.as_ptr()), first.as_ref().map(|it| it.as_ptr()));
     }
-    // The tombstone goes, and so does the table of the value that is still in the cache.
+    // Compaction drops both the tombstone and the SST of the value that is still cached.
     let mut pass = tables::Pass::default();
     while tables.reclaim(&mut pass).unwrap() {}
     assert_eq!(read(), None);
@@ -162,7 +162,7 @@ fn a_memtable_counts_the_newest_value_of_a_key() {
 }
 
 #[test]
-fn a_scan_keeps_the_tables_that_a_compaction_replaces_and_they_leave_the_disk_with_it() {
+fn a_scan_pins_compacted_ssts_until_it_is_dropped() {
     let (dir, tables) = overlapping(8, &["a", "b", "c", "d"], &"v".repeat(10_000));
     let mut found = all_of(&tables).map(|(key, _)| key);
     assert_eq!(found.next().unwrap(), "a");
@@ -175,7 +175,7 @@ fn a_scan_keeps_the_tables_that_a_compaction_replaces_and_they_leave_the_disk_wi
 }
 
 #[test]
-fn many_tables_of_an_earlier_process_hold_nobody_up() {
+fn a_level_0_backlog_at_startup_does_not_block_writes() {
     let (dir, tables) = overlapping(30, &["first", "last"], "v");
     assert!(tables.n_unsorted() >= 20, "{}", tables.n_unsorted());
     drop(tables);
@@ -188,7 +188,7 @@ fn many_tables_of_an_earlier_process_hold_nobody_up() {
 }
 
 #[test]
-fn overwriting_fills_a_journal_and_the_next_one_begins() {
+fn overwriting_one_key_rotates_the_wal() {
     let (dir, engine) = new_engine();
     let value = "v".repeat(10_000);
     for _ in 0..1_000 {

@@ -1,4 +1,4 @@
-//! What is left after a loss of power or damage: a state that there was, or a refusal.
+//! Tests that recovery after a power loss or corruption yields a prefix of the history, or fails.
 
 use std::time::SystemTime;
 
@@ -9,21 +9,21 @@ use super::super::recovery::{Reader, Recovered, recover};
 use super::*;
 use crate::StoreError;
 
-/// As a start of the engine does, with nothing in tables.
+/// Recovers as the engine does at startup, assuming that nothing has been flushed.
 fn recover_in(dir: &Path) -> Result<Recovered, OpenError> {
     recover(dir, Position::default(), LastSync::open(dir).unwrap().last())
 }
 
-/// Commits in one journal after the other, and where each commit ends.
+/// A directory of WAL files with known commits.
 struct Written {
     dir: TempDir,
-    /// Journal and end of each commit.
+    /// The file number and end offset of each commit.
     ends: Vec<(u64, u64)>,
-    /// All up to the last one that was synced.
+    /// Number of commits covered by the last sync.
     n_synced: usize,
 }
 
-/// `shape` has a word for each journal and a letter for each commit: `s` is synced, `u` is not.
+/// `shape` has one word per WAL file and one letter per commit: `s` is synced, `u` is not.
 fn written(shape: &str) -> Written {
     let dir = tempfile::tempdir().unwrap();
     let mut log = Log::begin(dir.path(), 0, Before::default(), Position::default()).unwrap();
@@ -44,7 +44,7 @@ fn written(shape: &str) -> Written {
 }
 
 impl Written {
-    /// How many commits are there, all from the first one on; what is wrong where it is refused.
+    /// Returns the number of recovered commits, which must be a prefix, or the corruption error.
     fn recovered(&self) -> Result<usize, String> {
         let recovered = match recover_in(self.dir.path()) {
             Err(error @ OpenError::Corrupt { .. }) => return Err(error.to_string()),
@@ -63,7 +63,7 @@ impl Written {
         path_of(self.dir.path(), self.ends[commit].0)
     }
 
-    /// This commit never came to disk whole; its journal goes on behind it where it did.
+    /// Simulates a torn write of this commit, leaving later frames intact.
     fn tear(&self, commit: usize) {
         let end = self.ends[commit].1 as usize;
         self.wipe(commit, end - 10..end);
@@ -75,7 +75,7 @@ impl Written {
         fs::write(self.path(commit), bytes).unwrap();
     }
 
-    /// Neither this commit nor what follows in its journal came to disk.
+    /// Truncates the WAL file at the start of this commit.
     fn cut(&self, commit: usize) {
         let (journal, _) = self.ends[commit];
         let before = self.ends[..commit].last().filter(|(before, _)| *before == journal);
@@ -85,7 +85,7 @@ impl Written {
 }
 
 #[test]
-fn what_was_not_synced_may_be_lost_and_takes_later_commits_with_it() {
+fn losing_an_unsynced_commit_discards_all_later_ones() {
     for shape in ["uuuu", "suuu", "uu uu", "su uu", "u u u u", "s u uu", "uuu "] {
         let whole = written(shape);
         assert_eq!(whole.recovered(), Ok(whole.ends.len()), "{shape}");
@@ -101,12 +101,12 @@ fn what_was_not_synced_may_be_lost_and_takes_later_commits_with_it() {
 }
 
 #[test]
-fn what_was_synced_is_there_or_the_store_is_refused() {
+fn losing_a_synced_commit_fails_recovery() {
     for shape in ["sss", "uus u", "s s s", "us us u", "ss u"] {
         let whole = written(shape);
-        // Of the last commit of all nobody says that it was on disk.
+        // No later frame proves that the very last commit was synced.
         for damaged in 0..whole.n_synced.min(whole.ends.len() - 1) {
-            // Of a newest journal that ends early nobody can say that it was longer.
+            // Truncation of the newest file cannot be detected from the WAL alone.
             let is_last = whole.ends[damaged].0 == whole.ends.last().unwrap().0;
             let damages: &[fn(&Written, usize)] =
                 if is_last { &[Written::tear] } else { &[Written::tear, Written::cut] };
@@ -121,17 +121,17 @@ fn what_was_synced_is_there_or_the_store_is_refused() {
 }
 
 #[test]
-fn a_journal_without_its_head_is_lost_unless_it_was_synced() {
+fn a_missing_header_discards_the_file_unless_it_was_synced() {
     let lost = written("uu uu");
     lost.wipe(0, 0..HEAD_BYTES);
     assert_eq!(lost.recovered(), Ok(0));
     assert_eq!(numbers(lost.dir.path()).unwrap(), [0; 0]);
     let synced = written("su");
     synced.wipe(0, 0..HEAD_BYTES);
-    assert!(synced.recovered().unwrap_err().contains("its head is gone"));
+    assert!(synced.recovered().unwrap_err().contains("header was synced but is missing"));
 }
 
-/// Whether a start writes to the first journal, which stays as it is.
+/// Whether recovery rewrites the first WAL file. Its contents must not change.
 fn is_written_again(dir: &Path) -> bool {
     let path = path_of(dir, 0);
     let sound = fs::read(&path).unwrap();
@@ -143,18 +143,18 @@ fn is_written_again(dir: &Path) -> bool {
 }
 
 #[test]
-fn what_may_be_in_the_page_cache_alone_is_written_again() {
+fn recovery_rewrites_commits_that_may_be_only_in_the_page_cache() {
     for shape in ["u", "su", "u u", "sus"] {
         assert!(is_written_again(written(shape).dir.path()), "{shape}");
     }
     let (dir, engine) = new_engine();
     engine.commit(&[put("key", "value")], true).unwrap();
     drop(engine);
-    assert!(!is_written_again(dir.path()), "it says that all of it is on disk");
+    assert!(!is_written_again(dir.path()), "the whole file is known to be synced");
 }
 
 #[test]
-fn all_is_on_disk_while_a_commit_waits_for_room() {
+fn the_wal_is_synced_before_a_write_stall() {
     let dir = tempfile::tempdir().unwrap();
     let engine = DiskEngine::without_threads(dir.path(), SMALL).unwrap();
     while engine.is_calm() {
@@ -172,12 +172,15 @@ fn all_is_on_disk_while_a_commit_waits_for_room() {
         let waiting = scope.spawn(|| engine.commit(&[put("key", "last")], false));
         let is_on_disk = comes_true(says_on_disk);
         engine.shared.fail(&StoreError::Stopped("the end of the test".to_owned()));
-        assert!(waiting.join().unwrap().is_err() && is_on_disk, "it waited");
+        assert!(
+            waiting.join().unwrap().is_err() && is_on_disk,
+            "the commit must sync and then stall"
+        );
     });
 }
 
 #[test]
-fn numbers_go_on_and_journals_that_hold_nothing_are_removed() {
+fn file_numbers_continue_and_empty_files_are_deleted() {
     let written = written("us u ");
     let recovered = recover_in(written.dir.path()).unwrap();
     assert_eq!(recovered.next, 3);
@@ -185,10 +188,10 @@ fn numbers_go_on_and_journals_that_hold_nothing_are_removed() {
     assert_eq!(recovered.last, Position { term: 0, index: 3 });
     assert_eq!(numbers(written.dir.path()).unwrap(), [0, 1]);
     fs::rename(written.path(0), path_of(written.dir.path(), 5)).unwrap();
-    assert!(refusal(written.dir.path()).contains("it is journal 0"));
+    assert!(refusal(written.dir.path()).contains("belongs to WAL file 0"));
 }
 
-/// A closed store with some commits, and its journal.
+/// Returns a cleanly closed store with ten commits, and the contents of its WAL file.
 fn closed() -> (TempDir, Vec<u8>) {
     let (dir, engine) = new_engine();
     for n in 0..10 {
@@ -200,7 +203,7 @@ fn closed() -> (TempDir, Vec<u8>) {
 }
 
 #[test]
-fn damage_anywhere_in_the_journal_of_a_closed_store_is_noticed() {
+fn corruption_anywhere_in_the_wal_of_a_closed_store_is_detected() {
     let (dir, sound) = closed();
     for at in (0..sound.len()).step_by(7) {
         let mut damaged = sound.clone();
@@ -211,11 +214,11 @@ fn damage_anywhere_in_the_journal_of_a_closed_store_is_noticed() {
         }
     }
     fs::remove_file(path_of(dir.path(), 0)).unwrap();
-    assert!(refusal(dir.path()).contains("ends at commit 0, and all up to 10 were on disk"));
+    assert!(refusal(dir.path()).contains("ends at commit 0, but commit 10 was synced"));
 }
 
 #[test]
-fn without_a_whole_word_of_the_last_sync_a_store_opens() {
+fn a_store_opens_with_a_corrupt_sync_marker() {
     let (dir, _) = closed();
     let path = dir.path().join("SYNCED");
     for word in [&b""[..], b"short", &[0; 20]] {
@@ -225,7 +228,7 @@ fn without_a_whole_word_of_the_last_sync_a_store_opens() {
 }
 
 #[test]
-fn positions_go_on_from_those_in_tables() {
+fn positions_continue_after_a_flush_and_restart() {
     let (dir, engine) = new_engine();
     while numbers(dir.path()).unwrap().contains(&0) {
         engine.commit(&[put("key", &"x".repeat(1_000))], false).unwrap();

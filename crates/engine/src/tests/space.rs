@@ -1,4 +1,4 @@
-//! Disk space: what is reserved, and what deletions free.
+//! Tests of the disk reserve and of reclaiming space.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -14,7 +14,7 @@ use super::*;
 const RESERVE_BYTES: u64 = 1 << 20;
 
 #[test]
-fn a_reserve_is_held_until_a_write_needs_it_and_taken_again() {
+fn the_reserve_is_released_when_a_write_needs_it_and_reacquired() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("RESERVE");
     let reserve = Reserve::open(dir.path(), RESERVE_BYTES).unwrap();
@@ -34,11 +34,11 @@ fn a_reserve_is_held_until_a_write_needs_it_and_taken_again() {
     }
     drop(reserve);
     Reserve::open(dir.path(), 10).unwrap();
-    assert_eq!(fs::metadata(&path).unwrap().len(), 10, "by the newest configuration");
+    assert_eq!(fs::metadata(&path).unwrap().len(), 10, "the reserve follows the new size");
 }
 
 #[test]
-fn what_was_deleted_leaves_the_disk_on_demand() {
+fn deleted_data_is_reclaimed_on_a_full_volume() {
     let (dir, engine) = new_engine();
     let value = "v".repeat(10_000);
     let key = |n: u32| format!("{n:03}");
@@ -58,7 +58,7 @@ fn what_was_deleted_leaves_the_disk_on_demand() {
 }
 
 #[test]
-fn deletions_that_come_at_any_step_of_a_pass_free_their_space() {
+fn deletions_at_any_step_of_a_pass_are_reclaimed() {
     let value = "v".repeat(3_000);
     let keys = |every| (0..240).step_by(every).map(|number| format!("{number:03}"));
     for n_steps in 1.. {
@@ -80,7 +80,7 @@ fn deletions_that_come_at_any_step_of_a_pass_free_their_space() {
     }
 }
 
-/// Spread over the key space, as the keys of records are.
+/// Returns keys that are spread over the key space, like record keys.
 fn hashed(number: u32) -> String {
     format!("{:08x}", number.wrapping_mul(0x9e37_79b1))
 }
@@ -101,10 +101,10 @@ fn table_bytes(dir: &Path) -> u64 {
 }
 
 #[test]
-fn an_idle_store_frees_what_was_deleted_or_overwritten() {
+fn an_idle_store_reclaims_deleted_and_overwritten_data() {
     let removals = |end| (0..end).map(|number| remove(&hashed(number))).collect::<Vec<_>>();
     let shrunk = (0..30).map(|number| put_sized(number, 1)).collect();
-    // The number and size of the values, what is done to them, and the percentage that may stay.
+    // Key count, value size, changes to commit, and the percentage of space that may remain.
     for (n_keys, value_bytes, changes, percent) in [
         (3, 100_000, removals(3), 0),
         (5_000, 10, removals(5_000), 0),
@@ -133,7 +133,7 @@ fn an_idle_store_frees_what_was_deleted_or_overwritten() {
 }
 
 #[test]
-fn an_idle_follower_frees_tables_and_the_journals_that_nobody_needs() {
+fn an_idle_follower_deletes_dead_ssts_and_released_wal_files() {
     let dir = tempfile::tempdir().unwrap();
     let (engine, _) = DiskEngine::open_copied(dir.path(), EAGER, &no_failure(), |_| false).unwrap();
     let at = |index| Position { index, term: 1 };
@@ -164,7 +164,7 @@ fn the_estimate_weighs_entries_by_their_size() {
 }
 
 #[test]
-fn a_large_store_is_collected_in_steps_that_end() {
+fn incremental_collection_of_a_large_store_terminates() {
     const N_KEYS: u32 = 8_000;
     // Only the first 40 values are large; they take half of the space.
     for (n_deleted, percent) in [(40, 60), (N_KEYS, 10)] {
@@ -218,7 +218,7 @@ fn writes_and_restarts_between_the_steps_of_a_collection_lose_nothing() {
     }
 }
 
-/// Each step writes out a memtable with these keys, put or removed; and may reclaim space then.
+/// The keys to put (true) or remove in one flush, and whether to reclaim space afterwards.
 type Step = (Vec<(u8, bool)>, bool);
 
 fn check_reclaiming(steps: &[Step]) {
@@ -262,7 +262,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(48))]
 
     #[test]
-    fn reclaiming_space_changes_nothing_else(
+    fn reclaiming_space_preserves_the_data(
         steps in prop::collection::vec(
             (prop::collection::vec(any::<(u8, bool)>(), 1..40), any::<bool>()),
             1..24,

@@ -1,4 +1,4 @@
-//! Tables that are damaged or cannot be read: that read fails, and everything else goes on.
+//! Tests that a corrupt or unreadable SST fails only the reads that need it.
 
 use super::*;
 use crate::StoreError;
@@ -9,7 +9,7 @@ fn key(n: u32) -> String {
     format!("key {n:06}")
 }
 
-/// Sets all keys, so that each memtable has some from everywhere.
+/// Writes all keys in an order that spreads each memtable over the whole key range.
 fn fill(engine: &DiskEngine, life: u32) {
     for n in (0..N_KEYS).map(|n| n * 7 % N_KEYS) {
         engine.commit(&[put(&key(n), &format!("{life} {n:0200}"))], false).unwrap();
@@ -22,7 +22,7 @@ fn flip(path: &Path, at: usize) {
     fs::write(path, bytes).unwrap();
 }
 
-/// A store whose keys lie in sorted tables only, and in no journal.
+/// Returns a store with all keys compacted below level 0, and no WAL.
 fn compacted() -> TempDir {
     let (dir, tables) = new_tables();
     for first in 0..8 {
@@ -36,7 +36,7 @@ fn compacted() -> TempDir {
 }
 
 #[test]
-fn one_damaged_block_fails_its_reads_and_holds_up_no_writes() {
+fn a_corrupt_block_fails_its_reads_but_does_not_block_writes() {
     let dir = compacted();
     flip(&table_files(dir.path())[0], 2_000);
     let engine = open(dir.path());
@@ -56,19 +56,19 @@ fn one_damaged_block_fails_its_reads_and_holds_up_no_writes() {
     assert!(failures.count().get() >= errors.len() as u64);
     assert!(failures.last().unwrap().contains("check the disk"));
 
-    // Far more than fits into the tables that may lie beside each other.
+    // Write far more than level 0 can hold.
     for life in 10..18 {
         fill(&engine, life);
     }
-    assert_eq!(read(&engine).len(), 0, "all was written anew");
+    assert_eq!(read(&engine).len(), 0, "every key was overwritten");
     let n_files = table_files(dir.path()).len();
-    assert!(n_files < 60, "{n_files} files: what a compaction left goes");
+    assert!(n_files < 60, "{n_files} files: failed compactions must clean up");
     drop(engine);
     assert_eq!(read(&open(dir.path())).len(), 0);
 }
 
 #[test]
-fn a_read_that_the_operating_system_fails_may_succeed_later() {
+fn a_read_that_hits_an_io_error_can_succeed_later() {
     let dir = compacted();
     let engine = open(dir.path());
     let moved = |from: &str, to: &str| {
@@ -87,7 +87,7 @@ fn a_read_that_the_operating_system_fails_may_succeed_later() {
 }
 
 #[test]
-fn a_damaged_file_of_a_tree_is_refused_by_its_name() {
+fn opening_a_tree_names_the_corrupt_file() {
     let dir = compacted();
     let table = table_files(dir.path()).pop().unwrap();
     let list = fs::read_dir(dir.path().join("1")).unwrap().map(|entry| entry.unwrap().path());
@@ -96,13 +96,13 @@ fn a_damaged_file_of_a_tree_is_refused_by_its_name() {
     let length = |path: &Path| usize::try_from(fs::metadata(path).unwrap().len()).unwrap();
     let (n_table, n_list) = (length(&table), length(&list));
     let current = dir.path().join("1/current");
-    // Of a table: the block about it, its directory, which begins with a length, and the trailer.
+    // Covers the SST's metadata block, its TOC (which starts with a length), and its trailer.
     let places = (n_table - 500..n_table).step_by(19).map(|at| (&table, at));
     let places = places.chain((0..n_list).step_by(20).map(|at| (&list, at)));
     for (path, at) in places.chain((0..25).map(|at| (&current, at))) {
         flip(path, at);
         let text = match try_open(dir.path()) {
-            Ok(_) => panic!("{}, byte {at}: it was opened", path.display()),
+            Ok(_) => panic!("{}, byte {at}: the corrupt store was opened", path.display()),
             Err(error) => error.to_string(),
         };
         let is_named = text.contains(path.to_str().unwrap()) && text.contains("restore");
@@ -114,7 +114,7 @@ fn a_damaged_file_of_a_tree_is_refused_by_its_name() {
 }
 
 #[test]
-fn writes_go_on_beside_a_new_table_that_cannot_be_read_as_long_as_there_is_room() {
+fn writes_continue_with_an_unreadable_level_0_sst_until_the_level_is_full() {
     let (dir, engine) = new_engine();
     fill(&engine, 0);
     drop(engine);
@@ -125,6 +125,6 @@ fn writes_go_on_beside_a_new_table_that_cannot_be_read_as_long_as_there_is_room(
         changes.map(|(life, n)| engine.commit(&[put(&key(n), &format!("{life} {n:0200}"))], false));
     let n_taken = taken.by_ref().position(|taken| taken.is_err()).unwrap();
     let why = taken.next().unwrap().unwrap_err().to_string();
-    assert!(n_taken > 10 * N_KEYS as usize && why.contains("no more fit"), "{n_taken}: {why}");
+    assert!(n_taken > 10 * N_KEYS as usize && why.contains("level 0 is full"), "{n_taken}: {why}");
     assert!(engine.get(Table::Records, key(7).as_bytes()).unwrap().is_some());
 }

@@ -5,7 +5,7 @@ const fn us(n: u64) -> Duration {
 }
 
 #[test]
-fn a_commit_waits_until_all_are_there_or_for_half_of_the_last_one() {
+fn a_commit_waits_for_all_writers_or_half_the_previous_duration() {
     let now = Instant::now();
     let rest = |n_writes, took, n_queued, later| {
         GroupCommit::after(n_writes, took, false, now)?.rest(n_queued, now + later)
@@ -16,11 +16,11 @@ fn a_commit_waits_until_all_are_there_or_for_half_of_the_last_one() {
     assert_eq!(rest(5, us(400), 5, us(0)), None);
     assert_eq!(rest(2, MAX_WAIT * 2 - us(2), 0, us(0)), Some(MAX_WAIT - us(1)));
     assert_eq!(rest(2, MAX_WAIT * 20, 0, us(0)), Some(MAX_WAIT), "a slow disk");
-    assert_eq!(rest(1, us(400), 0, us(0)), None, "a lone client");
+    assert_eq!(rest(1, us(400), 0, us(0)), None, "a single client");
 }
 
 #[test]
-fn a_commit_to_several_copies_waits_longer() {
+fn a_replicated_commit_waits_longer() {
     let now = Instant::now();
     let group = GroupCommit::after(2, Duration::from_secs(1), true, now).unwrap();
     assert_eq!(group.rest(1, now), Some(Duration::from_millis(4)));

@@ -1,4 +1,4 @@
-//! Versions grow whatever the wall clock does; the time of expiry goes with it.
+//! Tests that versions always increase, while expiry follows the wall clock.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use shell::clock::TestClock;
 
 use super::*;
 
-/// A data directory with the store of a server, and its wall clock.
+/// A shard's data directory, store and wall clock.
 struct Place {
     dir: tempfile::TempDir,
     store: Store,
@@ -79,7 +79,7 @@ proptest! {
 }
 
 #[test]
-fn the_time_of_expiry_goes_back_with_the_wall_clock_and_versions_do_not() {
+fn expiry_time_follows_the_wall_clock_backwards_but_versions_do_not() {
     let place = Place::new();
     let wall = &place.wall;
     wall.set(9_000_000);
@@ -87,7 +87,7 @@ fn the_time_of_expiry_goes_back_with_the_wall_clock_and_versions_do_not() {
     let (version, before_ms) = (clock.next_version(), clock.expiry_now());
     assert_eq!((version >> 16, before_ms), (9_000_000, 9_000_000));
     wall.set(1_000_000);
-    // What is seen for the first time has not lasted yet.
+    // The step is not accepted until it has persisted.
     assert_eq!(clock.expiry_now(), 9_060_000);
     wall.set(1_060_000);
     assert_eq!(clock.expiry_now(), 1_060_000);
@@ -98,7 +98,7 @@ fn the_time_of_expiry_goes_back_with_the_wall_clock_and_versions_do_not() {
 }
 
 #[test]
-fn a_clock_that_is_far_ahead_is_followed_and_an_impossible_one_refused() {
+fn a_far_future_version_is_accepted_and_an_implausible_one_rejected() {
     let clock = Place::new().open();
     let far = ((1 << 47) - 1) << 16;
     clock.observe(far).unwrap();
@@ -108,38 +108,38 @@ fn a_clock_that_is_far_ahead_is_followed_and_an_impossible_one_refused() {
 }
 
 #[test]
-fn without_a_limit_it_begins_above_what_is_stored() {
+fn without_a_limit_the_clock_starts_above_the_stored_versions() {
     let place = Place::new();
     place.store.commit(&[Op::Put(RecordKey::new(b"k"), record(123 << 16, "v"))]).unwrap();
     assert_eq!(place.open().next_version(), (123 << 16) + 1);
 }
 
-/// Every released format can be read for ever.
+/// Every released format must remain readable.
 #[test]
-fn the_limit_is_taken_over_from_the_file_of_earlier_releases() {
+fn the_limit_is_migrated_from_the_legacy_clock_file() {
     let place = Place::new();
     let path = place.dir.path().join("clock");
     std::fs::write(&path, include_bytes!("../fixtures/clock-v1.bin")).unwrap();
     let clock = place.open();
-    assert_eq!(clock.expiry_now(), 0, "it goes by the wall clock, not by the time in the file");
+    assert_eq!(clock.expiry_now(), 0, "the time in the file is ignored");
     assert_eq!(clock.next_version(), 0x0102_0304_0506_0709);
     assert!(!path.exists());
     assert!(place.open().next_version() > 0x0102_0304_0506_0709);
 
     let place = Place::new();
     std::fs::write(place.dir.path().join("clock"), [1; 21]).unwrap();
-    assert!(place.open().next_version() > 0, "a damaged one counts as none");
+    assert!(place.open().next_version() > 0, "a corrupt file is ignored");
 }
 
 #[test]
-fn who_needs_a_version_finds_it_reserved() {
+fn versions_are_reserved_before_they_are_needed() {
     let place = Place::new();
     let clock = place.open();
     for (passed_ms, is_written) in [(4_000, false), (2_000, true), (4_000, false)] {
         place.wall.pass(passed_ms);
         let before = place.limit();
         clock.next_version();
-        assert_eq!(place.limit(), before, "nobody waits for the disk");
+        assert_eq!(place.limit(), before, "issuing a version must not write to disk");
         clock.reserve_ahead();
         assert_eq!(place.limit() != before, is_written);
     }

@@ -1,12 +1,11 @@
-//! What a loss of power takes away, and what it never does.
+//! Tests of which batches survive a power loss.
 
 use proptest::prelude::*;
 
 use super::*;
 
-/// Writes batches of (key, value or removal), crashes while they are on their way, and finds the
-/// state after one of the batches that were not known to be safe yet. At least `n_answered` of them
-/// are released by then.
+/// Writes batches of puts and removals, and crashes once at least `n_answered` are released. The
+/// recovered state must be a prefix of the batches that includes all those reported as durable.
 fn check(
     durability: Durability,
     batches: &[Vec<(u8, bool)>],
@@ -44,17 +43,17 @@ fn check(
     let safe = if durability == Durability::Always { released } else { durable };
     let store = memory_store(&engine.after_crash(n_kept), durability);
     let (found, possible) = (all(&store), &states[safe as usize..]);
-    assert!(possible.contains(&found), "{found:?} is no state from batch {safe} on");
+    assert!(possible.contains(&found), "{found:?} matches no state at or after batch {safe}");
     let n_expiring = found.values().filter(|record| record.expiry_ms.is_some()).count();
     let has_index = n_entries(&store, Table::Expiry) >= n_expiring;
-    assert!(has_index, "a record and its index entry are one commit");
+    assert!(has_index, "a record and its index entry are committed atomically");
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
 
     #[test]
-    fn a_crash_loses_only_what_was_not_synced_and_whole_batches_from_the_end(
+    fn a_crash_loses_only_a_suffix_of_unsynced_batches(
         batches in prop::collection::vec(prop::collection::vec(any::<(u8, bool)>(), 1..6), 1..20),
         always: bool,
         sync_each in 1_usize..9,

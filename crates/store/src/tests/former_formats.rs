@@ -1,10 +1,9 @@
-//! Stores of former formats open whole: one of format 2, as commit dfd6aa0 wrote it, and what
-//! commit 5465ed6 made of it when it gave keys 30 and 31 another expiry, and commit de6c6e4 when it
-//! added the hash 40.
+//! Tests that stores in older formats open with all their data.
 //!
-//! The tables of the first hold keys 0 to 29 with short values, those that 5 divides with an
-//! expiry, and 30 to 32 with long ones, 31 with an expiry. Its journal replaces 0 to 4, removes 5
-//! to 9 and 32, makes 10 a tombstone, and adds 33.
+//! Commit dfd6aa0 wrote the format 2 fixture. Its SSTs hold keys 0 to 29 with short values
+//! (multiples of 5 have a TTL), and 30 to 32 with long values (31 has a TTL). Its WAL overwrites 0
+//! to 4, removes 5 to 9 and 32, makes 10 a tombstone, and adds 33. For format 3, commit 5465ed6
+//! changed the TTLs of 30 and 31. For format 4, commit de6c6e4 added the hash 40.
 
 use std::fs;
 
@@ -13,7 +12,6 @@ use super::*;
 const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/fixtures");
 const LONG_BYTES: usize = 2_000;
 
-/// Copies a directory with all that is in it.
 fn copy(from: &Path, to: &Path) {
     fs::create_dir_all(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
@@ -50,7 +48,7 @@ fn expected() -> Model {
 }
 
 #[test]
-fn they_open_whole_and_become_ones_of_the_newest_format() {
+fn older_formats_open_intact_and_are_upgraded() {
     check("format_2", expected());
     let mut expected = expected();
     for n in [30, 31] {
@@ -67,7 +65,7 @@ fn they_open_whole_and_become_ones_of_the_newest_format() {
 fn check(fixture: &str, mut expected: Model) {
     let dir = tempfile::tempdir().unwrap();
     copy(&Path::new(FIXTURES).join(fixture), dir.path());
-    // Git keeps no empty directory.
+    // Git does not track empty directories.
     let empty = dir.path().join("engine/4");
     if empty.exists() {
         fs::create_dir_all(empty.join("tables")).unwrap();
@@ -79,7 +77,7 @@ fn check(fixture: &str, mut expected: Model) {
         assert_eq!(fs::read_to_string(dir.path().join("FORMAT")).unwrap(), "ringkv store 6\n");
         let n_due = due(&store, u64::MAX - 1, usize::MAX).keys.len();
         assert_eq!(n_due, expected.values().filter(|record| record.expiry_ms.is_some()).count());
-        // Long values that came with it can be given another expiry.
+        // The TTL of long values written in the older format can be changed.
         for n in [30, 31] {
             let record = expected.get_mut(&key(n)).unwrap();
             let (former_ms, expiry_ms) = (record.expiry_ms, Some(5_000_000_000_001 + start));
@@ -90,7 +88,7 @@ fn check(fixture: &str, mut expected: Model) {
 }
 
 #[test]
-fn it_is_refused_where_one_of_its_parts_is_gone() {
+fn an_older_store_with_a_missing_tree_is_rejected() {
     for table in Table::OF_FORMAT_2 {
         let dir = tempfile::tempdir().unwrap();
         copy(&Path::new(FIXTURES).join("format_2"), dir.path());

@@ -1,4 +1,4 @@
-//! Heads of large records that were written without their values.
+//! Tests of headers that are stored separately from their large values.
 
 use super::super::records::LARGE_VALUE_BYTES;
 use super::*;
@@ -7,7 +7,7 @@ fn large(version: u64, expiry_ms: Option<u64>) -> Bytes {
     expiring(version, &"v".repeat(LARGE_VALUE_BYTES), expiry_ms)
 }
 
-/// Puts a record of [`large`] with version 1, then gives it another head.
+/// Writes a [`large`] record with version 1, and then updates its header.
 fn put_head(store: &Store, key: &RecordKey, version: u64, expiry_ms: u64) {
     let head = Op::PutHead(key.clone(), large(version, Some(expiry_ms)), None);
     store.commit(&[Op::Put(key.clone(), large(1, None))]).unwrap();
@@ -15,7 +15,7 @@ fn put_head(store: &Store, key: &RecordKey, version: u64, expiry_ms: u64) {
 }
 
 #[test]
-fn another_expiry_takes_a_few_bytes_whatever_the_value_takes() {
+fn changing_a_ttl_writes_few_bytes_regardless_of_value_size() {
     let dir = tempfile::tempdir().unwrap();
     let store = Store::open(dir.path(), StoreConfig::small(Durability::EverySec)).unwrap();
     let (key, value) = (RecordKey::new(b"key"), "v".repeat(1 << 20));
@@ -30,12 +30,12 @@ fn another_expiry_takes_a_few_bytes_whatever_the_value_takes() {
         former_ms = expiry_ms;
     }
     let n_each = (journal_bytes() - n_bytes) / 99;
-    assert!(n_each < 250, "{n_each} bytes for each");
+    assert!(n_each < 250, "{n_each} bytes per update");
     assert_eq!(n_entries(&store, Table::Expiry), 1, "the index has no earlier expiries");
 }
 
 #[test]
-fn a_head_goes_with_its_record() {
+fn a_header_is_removed_with_its_record() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let key = RecordKey::new(b"key");
     let remove = || store.commit(&[Op::Remove(key.clone())]).map(|()| 0);
@@ -54,7 +54,7 @@ fn a_head_goes_with_its_record() {
 }
 
 #[test]
-fn a_scan_never_joins_a_head_with_an_earlier_value() {
+fn a_scan_never_combines_a_header_with_an_older_value() {
     let dir = tempfile::tempdir().unwrap();
     let open = || Store::open(dir.path(), StoreConfig::small(Durability::EverySec)).unwrap();
     let commit = |store: &Store, op: &dyn Fn(RecordKey) -> Op| {
@@ -76,7 +76,7 @@ fn a_scan_never_joins_a_head_with_an_earlier_value() {
 }
 
 #[test]
-fn an_older_record_that_comes_again_does_not_undo_a_head() {
+fn reapplying_an_older_record_does_not_undo_a_header() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let key = RecordKey::new(b"key");
     put_head(&store, &key, 5, 9);
@@ -87,7 +87,7 @@ fn an_older_record_that_comes_again_does_not_undo_a_head() {
 }
 
 #[test]
-fn a_head_is_there_after_a_crash_and_one_that_is_damaged_is_an_error() {
+fn a_header_survives_a_crash_and_a_corrupt_one_is_an_error() {
     let (engine, store) = new_memory_store(Durability::EverySec);
     let key = RecordKey::new(b"key");
     put_head(&store, &key, 2, 9);

@@ -1,4 +1,4 @@
-//! Writer and store against a map.
+//! Tests that compare the writer and the store with a map.
 
 use proptest::prelude::*;
 
@@ -41,7 +41,7 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     prop::collection::vec(step, 1..80)
 }
 
-/// Where a store is opened again and again.
+/// Storage on which a store can be reopened.
 enum Place {
     Memory(Arc<FaultyEngine>),
     Disk(tempfile::TempDir),
@@ -55,7 +55,7 @@ impl Place {
         }
     }
 
-    /// Lets commits hang, or go on; those to a disk never hang.
+    /// Blocks or resumes commits. Has no effect on disk.
     fn hold(&self, holds: bool) {
         if let Self::Memory(engine) = self {
             engine.faults().is_busy = holds;
@@ -64,7 +64,7 @@ impl Place {
     }
 }
 
-/// Lets a failed test end.
+/// Resumes commits on drop, so that a failed test does not hang.
 struct LetGo<'a>(&'a Place);
 
 impl Drop for LetGo<'_> {
@@ -73,7 +73,7 @@ impl Drop for LetGo<'_> {
     }
 }
 
-/// Runs the steps, each with its own version, and compares every answer with the map.
+/// Runs each step with its own version, and compares every result with the model.
 fn check(place: &Place, durability: Durability, steps: &[Step]) {
     let mut store = place.open(durability);
     let mut writer = store.writer().unwrap();
@@ -138,7 +138,7 @@ fn check(place: &Place, durability: Durability, steps: &[Step]) {
     check_expiries(&store, &model);
     for head in store.engine.scan(Table::Heads, Bound::Unbounded, Bound::Unbounded) {
         let key = RecordKey::from_raw(head.unwrap().0).unwrap();
-        assert!(model.contains_key(&key), "a head goes with its record");
+        assert!(model.contains_key(&key), "a header is removed with its record");
     }
 }
 
@@ -153,7 +153,7 @@ fn check_scan(writer: &mut Writer, model: &Model, a: Point, b: Point, after: Opt
     assert_eq!(found, expected.into_iter().collect::<Vec<_>>());
 }
 
-/// The index leads to exactly the records that have expired, at any time.
+/// Checks at several times that the index yields exactly the expired records.
 fn check_expiries(store: &Store, model: &Model) {
     for now_ms in [0, 1, 100, 255] {
         let (mut sweeper, mut found, mut has_more) = (Sweeper::new(store.clone()), vec![], true);

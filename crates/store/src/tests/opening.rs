@@ -1,4 +1,4 @@
-//! Opening a directory, and what is said where that is refused.
+//! Tests of opening a store's directory, and of the errors that reject one.
 
 use std::{fs, io};
 
@@ -12,7 +12,6 @@ fn refusal(dir: &Path) -> String {
     open(dir).err().unwrap().to_string()
 }
 
-/// A directory with an empty store.
 fn made() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     drop(open(dir.path()).unwrap());
@@ -24,18 +23,18 @@ fn put(store: &Store) {
 }
 
 #[test]
-fn a_store_is_found_again_and_held_by_one_process() {
+fn a_store_can_be_reopened_but_not_opened_twice() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("made/on/the/way");
     let store = open(&path).unwrap();
     put(&store);
-    assert!(refusal(&path).contains("stop that one first"));
+    assert!(refusal(&path).contains("stop that process first"));
     drop(store);
     assert_eq!(all(&open(&path).unwrap()).len(), 1);
 }
 
 #[test]
-fn other_directories_are_refused_and_left_alone() {
+fn foreign_directories_are_rejected_and_left_unchanged() {
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("letter.txt"), "dear").unwrap();
     let text = refusal(dir.path());
@@ -55,21 +54,21 @@ fn other_directories_are_refused_and_left_alone() {
 }
 
 #[test]
-fn an_interrupted_creation_is_done_again() {
+fn an_interrupted_creation_is_redone() {
     let dir = made();
     fs::remove_file(dir.path().join("FORMAT")).unwrap();
     fs::remove_file(dir.path().join("engine/1/current")).unwrap();
     fs::write(dir.path().join("CREATING"), "").unwrap();
     drop(open(dir.path()).unwrap());
     assert!(!dir.path().join("CREATING").exists());
-    // And one that had only begun.
+    // A creation that was interrupted at its first step.
     let dir = tempfile::tempdir().unwrap();
     fs::write(dir.path().join("CREATING.new"), "").unwrap();
     drop(open(dir.path()).unwrap());
 }
 
 #[test]
-fn what_others_leave_is_no_damage() {
+fn stray_files_are_not_treated_as_corruption() {
     let dir = tempfile::tempdir().unwrap();
     let leave = |place: &str| {
         let place = dir.path().join(place);
@@ -88,7 +87,7 @@ fn what_others_leave_is_no_damage() {
 }
 
 #[test]
-fn a_store_without_a_part_of_its_engine_is_damaged_and_not_made_anew() {
+fn missing_engine_files_are_reported_instead_of_recreated() {
     let dir = made();
     fs::remove_file(dir.path().join("engine/1/current")).unwrap();
     assert!(refusal(dir.path()).contains("is damaged"));
@@ -97,7 +96,7 @@ fn a_store_without_a_part_of_its_engine_is_damaged_and_not_made_anew() {
 }
 
 #[test]
-fn refusals_name_their_remedy() {
+fn io_errors_suggest_a_remedy() {
     for (kind, remedy) in [
         (io::ErrorKind::PermissionDenied, "read and write access"),
         (io::ErrorKind::ReadOnlyFilesystem, "read and write access"),

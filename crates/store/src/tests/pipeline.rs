@@ -1,16 +1,16 @@
-//! When batches are released and durable, and what happens when storage fails.
+//! Tests of when batches become released and durable, and of storage failures.
 
 use super::*;
 
 const BOTH: [Durability; 2] = [Durability::Always, Durability::EverySec];
 
-/// A batch that writes this version of the same key.
+/// Seals a batch that writes `version` to the test key.
 fn write(writer: &mut Writer, version: u64) {
     writer.write(Op::Put(RecordKey::new(b"a"), record(version, "value")));
     writer.seal(Patience::None);
 }
 
-/// The newest version that the writer sees, and the batch on which that depends.
+/// Returns the version that the writer reads, and the batch that the read depends on.
 fn seen(writer: &mut Writer) -> (u64, BatchNo) {
     let (found, batch) = writer.get(&RecordKey::new(b"a")).unwrap();
     (found.unwrap().version, batch)
@@ -22,7 +22,7 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
     let mut writer = store.writer().unwrap();
     assert!(store.writer().is_none(), "one writer only");
     writer.seal(Patience::None);
-    assert_eq!((writer.open_batch(), writer.last_batch()), (1, 0), "an empty batch is none");
+    assert_eq!((writer.open_batch(), writer.last_batch()), (1, 0), "an empty batch is not sealed");
     engine.hold();
     (1..=9).for_each(|version| write(&mut writer, version));
     assert_eq!((store.released(), store.durable(), writer.open_batch()), (0, 0, 10));
@@ -36,7 +36,7 @@ fn always_releases_after_the_fsync_and_merges_what_is_queued() {
 }
 
 #[test]
-fn a_patient_writer_does_the_fsync_unless_it_would_wait_for_more() {
+fn the_writer_syncs_inline_only_if_allowed_and_nothing_else_would_block() {
     let engine = Arc::new(FaultyEngine::default());
     let config = StoreConfig::small(Durability::Always);
     let store = Store::without_thread(Arc::clone(&engine) as _, config);
@@ -60,7 +60,7 @@ fn a_patient_writer_does_the_fsync_unless_it_would_wait_for_more() {
 }
 
 #[test]
-fn the_writer_proposes_to_other_copies_and_all_else_waits_for_them() {
+fn the_writer_proposes_inline_and_later_commits_wait_for_replication() {
     for durability in BOTH {
         let engine = Arc::new(FaultyEngine::default());
         engine.lease.get_or_init(Arc::default);
@@ -82,7 +82,7 @@ fn the_writer_proposes_to_other_copies_and_all_else_waits_for_them() {
 }
 
 #[test]
-fn every_sec_releases_at_once_and_is_durable_by_a_sync() {
+fn every_sec_releases_immediately_and_is_durable_after_a_sync() {
     let (engine, store) = new_memory_store(Durability::EverySec);
     let mut writer = store.writer().unwrap();
     write(&mut writer, 1);
@@ -113,7 +113,7 @@ fn a_busy_engine_never_makes_the_data_thread_wait() {
 }
 
 #[test]
-fn what_is_left_to_a_committer_does_not_wait_for_a_sync() {
+fn queued_batches_commit_while_a_sync_is_in_progress() {
     let (engine, store) = new_memory_store(Durability::EverySec);
     let mut writer = store.writer().unwrap();
     engine.faults().holds_syncs = true;
@@ -131,7 +131,7 @@ fn what_is_left_to_a_committer_does_not_wait_for_a_sync() {
 }
 
 #[test]
-fn who_sees_a_write_has_it_on_disk_after_a_sync() {
+fn a_sync_requested_after_seeing_a_write_covers_it() {
     let engine = Arc::new(FaultyEngine::default());
     let config = StoreConfig::small(Durability::EverySec);
     let store = Store::without_thread(Arc::clone(&engine) as _, config);
@@ -158,7 +158,7 @@ fn a_failed_commit_is_reported_and_nothing_is_released_after() {
 }
 
 #[test]
-fn the_last_handle_that_goes_brings_everything_to_disk() {
+fn dropping_the_last_handle_syncs_everything() {
     let (engine, store) = new_memory_store(Durability::EverySec);
     let mut writer = store.writer().unwrap();
     engine.faults().is_busy = true;
@@ -170,7 +170,7 @@ fn the_last_handle_that_goes_brings_everything_to_disk() {
 }
 
 #[test]
-fn a_fact_is_on_disk_with_everything_before_it() {
+fn writing_metadata_syncs_all_earlier_commits() {
     for durability in BOTH {
         let (engine, store) = new_memory_store(durability);
         assert_eq!(store.fact(Fact::Decisions).unwrap(), None);
@@ -183,7 +183,7 @@ fn a_fact_is_on_disk_with_everything_before_it() {
 }
 
 #[test]
-fn much_that_was_written_has_the_disk_looked_at_at_once() {
+fn a_large_write_triggers_an_immediate_free_space_check() {
     let reserve = StoreConfig::small(Durability::Always).disk_reserve_bytes as usize;
     let is_noticed = |n_bytes: usize| {
         let (engine, store) = new_memory_store(Durability::Always);
@@ -193,8 +193,8 @@ fn much_that_was_written_has_the_disk_looked_at_at_once() {
         store.commit(&[Op::Put(RecordKey::new(b"much"), record(1, &value))]).unwrap();
         store.is_disk_full()
     };
-    assert!(is_noticed(reserve / 8), "more than the share, with its key");
-    // Unless the machine is so slow that the look is old, which is no mistake.
+    assert!(is_noticed(reserve / 8), "the key takes the write over the threshold");
+    // On a slow machine the cached result may expire, which also triggers a check.
     let began = std::time::Instant::now();
     let is_noticed = is_noticed(reserve / 8 - 1_024);
     assert!(!is_noticed || began.elapsed().as_millis() >= 250);
@@ -211,7 +211,7 @@ fn writes_that_grow_are_refused_below_the_reserve() {
 }
 
 #[test]
-fn writes_wait_for_room_and_reads_do_not() {
+fn a_full_volume_stalls_writes_but_not_reads() {
     for durability in BOTH {
         let (engine, store) = new_memory_store(durability);
         let mut writer = store.writer().unwrap();

@@ -1,4 +1,4 @@
-//! Counting, applying and deleting whole ranges.
+//! Tests of counting, applying and deleting ranges.
 
 use proptest::prelude::*;
 use shard_api::Count;
@@ -13,7 +13,6 @@ fn half() -> RangeSet {
     RingRange::new(Point::MIN, Point(u128::MAX / 2)).unwrap().into()
 }
 
-/// Of all records in the ranges.
 fn count(store: &Store, ranges: &RangeSet, now_ms: u64) -> Count {
     store.count_some(ranges, now_ms, u64::MAX, |_, _| {}).unwrap().count
 }
@@ -23,7 +22,7 @@ fn delete(store: &Store, ranges: &RangeSet, max_version: u64, kind: TrimKind) ->
 }
 
 #[test]
-fn counts_tell_live_keys_from_records() {
+fn counts_distinguish_live_keys_from_records() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let mut ops: Vec<Op> = keys(10).map(|key| Op::Put(key, record(1, "12345"))).collect();
     ops.push(Op::Put(RecordKey::new(b"gone"), tombstone(1).encode()));
@@ -36,7 +35,7 @@ fn counts_tell_live_keys_from_records() {
 }
 
 #[test]
-fn a_count_in_pieces_is_the_count_of_all() {
+fn counting_in_chunks_gives_the_same_total() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     store.commit(&keys(100).map(|key| Op::Put(key, record(1, "v"))).collect::<Vec<_>>()).unwrap();
     let ranges =
@@ -80,7 +79,7 @@ fn a_deletion_is_bounded_by_range_and_version_and_can_stop() {
 
     delete(&store, &RangeSet::full(), 7, TrimKind::Records);
     assert_eq!(all(&store).len(), 1);
-    assert!(n_entries(&store, Table::Expiry) <= 1, "index entries go with their records");
+    assert!(n_entries(&store, Table::Expiry) <= 1, "index entries are deleted with their records");
 }
 
 #[test]
@@ -111,7 +110,7 @@ fn a_damaged_record_is_deleted_with_the_rest_and_never_counted_as_a_key() {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
-    /// Chunks may come again, overlap and hold a key twice: the newest version of each key stays.
+    /// Chunks may repeat, overlap, or contain a key twice. The newest version of each key wins.
     #[test]
     fn applying_keeps_the_newest_of_each_key(
         chunks in prop::collection::vec(
@@ -125,7 +124,7 @@ proptest! {
             let records: Vec<(RecordKey, Record)> = chunk
                 .into_iter()
                 .map(|(key, version, is_put)| {
-                    // What a version holds is decided by the version, as on a source.
+                    // As on a real source, the version determines the record's contents.
                     let is_put = is_put && version % 3 != 0;
                     let value = is_put.then(|| version.to_string().into());
                     let version = version * 2 + u64::from(is_put);
@@ -160,11 +159,11 @@ fn damaged_records_are_not_applied() {
     assert!(all(&store).is_empty());
     engine.damage(RecordKey::new(b"a").as_bytes(), b"?").unwrap();
     apply(&store, &[sound]).unwrap();
-    assert_eq!(all(&store).len(), 1, "sound records replace damaged ones");
+    assert_eq!(all(&store).len(), 1, "valid records replace damaged ones");
 }
 
 #[test]
-fn a_note_is_as_old_as_the_records_applied_with_it() {
+fn a_note_is_committed_with_each_chunk_of_records() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let records: Vec<_> = keys(150).map(|key| (key, record(7, "value"))).collect();
     let name = Bytes::from_static(b"name");

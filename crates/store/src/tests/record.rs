@@ -1,4 +1,4 @@
-//! The form of records and keys.
+//! Tests of the record and key encodings.
 
 use proptest::prelude::*;
 
@@ -6,9 +6,9 @@ use super::super::record::{POINT_BYTES, RecordError};
 use super::super::sweep::{decode_entry, index_entry};
 use super::*;
 
-/// Every released format can be read for ever: length, key, length, record, and so on.
+/// Every released format must remain readable. The fixture has length-prefixed keys and records.
 #[test]
-fn the_committed_fixture_of_format_1_is_read_and_written_alike() {
+fn the_encoding_matches_the_format_1_fixture() {
     let put = |version, expiry_ms, value| Record {
         version,
         expiry_ms,
@@ -44,7 +44,7 @@ fn keys_are_bounded() {
 }
 
 #[test]
-fn damage_is_told_and_never_decoded() {
+fn truncated_or_malformed_records_are_rejected() {
     let bytes = expiring(7, "value", Some(9));
     for length in 0..18 {
         let cut = Record::decode(bytes.slice(..length));
@@ -64,7 +64,7 @@ fn damage_is_told_and_never_decoded() {
 
 proptest! {
     #[test]
-    fn records_come_back_as_they_were(
+    fn records_round_trip(
         version: u64,
         expiry_ms in prop::option::of(1_u64..),
         is_hash: bool,
@@ -91,7 +91,7 @@ proptest! {
     }
 
     #[test]
-    fn index_entries_fit_the_engine_and_come_back(
+    fn index_entries_fit_the_key_limit_and_round_trip(
         expiry_ms: u64,
         length in prop_oneof![0_usize..40, MAX_KEY_BYTES - 20..=MAX_KEY_BYTES],
     ) {

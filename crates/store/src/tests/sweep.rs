@@ -1,4 +1,4 @@
-//! Expiries.
+//! Tests of the expiry index and the sweeper.
 
 use super::*;
 
@@ -7,7 +7,7 @@ fn put(store: &Store, key: &RecordKey, expiry_ms: u64) {
 }
 
 #[test]
-fn due_keys_come_soonest_first_and_at_their_millisecond() {
+fn keys_come_due_in_order_at_their_exact_expiry() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let keys = [b"a", b"b", b"c"].map(|key| RecordKey::new(key));
     keys.iter().zip([30, 10, 20]).for_each(|(key, expiry_ms)| put(&store, key, expiry_ms));
@@ -20,13 +20,13 @@ fn due_keys_come_soonest_first_and_at_their_millisecond() {
 }
 
 #[test]
-fn keys_that_may_not_be_removed_do_not_hide_others() {
+fn keys_that_are_not_removed_do_not_block_later_ones() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     (0..10).for_each(|n| put(&store, &RecordKey::new(&[n]), n.into()));
     let mut sweeper = Sweeper::new(store);
     let mut n_keys = |now_ms| sweeper.next(now_ms, 3).unwrap().keys.len();
-    assert_eq!([(); 5].map(|()| n_keys(100)), [3, 3, 3, 1, 3], "and it begins again");
-    assert_eq!([n_keys(0), n_keys(100)], [1, 3], "also where the time has fallen");
+    assert_eq!([(); 5].map(|()| n_keys(100)), [3, 3, 3, 1, 3], "the sweep wraps around");
+    assert_eq!([n_keys(0), n_keys(100)], [1, 3], "the sweep restarts if time moves backwards");
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_damaged_record_does_not_stop_the_sweep() {
 }
 
 #[test]
-fn entries_of_deleted_records_go_before_they_are_due_once_they_are_many() {
+fn stale_entries_are_pruned_early_once_they_are_numerous() {
     let (_engine, store) = new_memory_store(Durability::EverySec);
     let keys: Vec<_> = (0..10_002_u32).map(|n| RecordKey::new(&n.to_be_bytes())).collect();
     let record = expiring(1, "v", Some(1 << 50));
