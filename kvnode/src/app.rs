@@ -1,4 +1,4 @@
-//! Shell. One node process: opens everything, starts its threads, and ends in order.
+//! Shell. The lifecycle of a shard: binds its listeners, starts its threads and shuts them down.
 
 use std::io;
 use std::net::SocketAddr;
@@ -21,10 +21,10 @@ use crate::run_error::RunError;
 use crate::server::{DataEnd, DataServer};
 use crate::upkeep;
 
-/// Why a part has ended that was not told to.
-const SILENT: &str = "nothing was said";
+/// The reason given for a thread that stops unexpectedly but without an error.
+const SILENT: &str = "no error was reported";
 
-/// Where a node listens. Nobody is answered yet.
+/// The sockets of a shard, bound but not yet served.
 #[derive(Debug)]
 pub struct Listeners {
     resp: Listening,
@@ -33,10 +33,10 @@ pub struct Listeners {
 }
 
 impl Listeners {
-    /// Takes the addresses of the configuration; port 0 takes any free one.
+    /// Binds the configured addresses. Port 0 selects any free port.
     ///
     /// # Errors
-    /// One of them cannot be had.
+    /// Fails if an address cannot be bound.
     pub fn open(config: &Config) -> Result<Self, RunError> {
         Ok(Self {
             resp: listen(config.addresses.resp, "RESP", "--resp")?,
@@ -45,10 +45,10 @@ impl Listeners {
         })
     }
 
-    /// What was taken.
+    /// Returns the bound addresses.
     ///
     /// # Errors
-    /// The operating system does not say.
+    /// Fails if the operating system cannot report a socket's address.
     pub fn addresses(&self) -> io::Result<ServerAddresses> {
         Ok(ServerAddresses {
             resp: self.resp.local_addr()?.to_string(),
@@ -58,24 +58,24 @@ impl Listeners {
     }
 }
 
-/// For what is no client's command.
+/// Builds a single-threaded runtime for work other than client commands.
 pub(crate) fn runtime() -> Result<Runtime, RunError> {
     Builder::new_current_thread().enable_all().build().map_err(RunError::Start)
 }
 
-/// Has a new thread do this work.
+/// Runs `work` on a new, detached thread.
 pub(crate) fn on_own_thread(
     name: &str,
     runtime: Runtime,
     work: impl Future<Output = ()> + Send + 'static,
 ) -> Result<(), RunError> {
     let thread = std::thread::Builder::new().name(name.to_owned());
-    // As a task: what `block_on` runs by itself has its turn only after a look at all sockets.
+    // `block_on` polls its own future only after polling the I/O driver, so use a task instead.
     let task = runtime.spawn(work);
     thread.spawn(move || runtime.block_on(task)).map(drop).map_err(RunError::Start)
 }
 
-/// Serves with a directory that is open, until `stop` says so. Everything is on disk then.
+/// Serves an opened data directory until `stop` completes, then syncs all data to disk.
 pub(crate) fn serve(
     runtime: Runtime,
     config: &Config,
@@ -85,7 +85,7 @@ pub(crate) fn serve(
     stop: impl Future<Output = io::Result<()>>,
 ) -> Result<(), RunError> {
     let _lock = Arc::clone(&opened.lock);
-    // Closing it waits for the disk, which is not for threads that others share.
+    // Closing the store blocks on the disk, so drop the last handle here, not on a shared thread.
     let _closed_here = opened.store.clone();
     let Parts { data, control, drain } = assemble(config, listeners, &opened)?;
     let mut data = start(data).map_err(RunError::Start)?;
@@ -94,7 +94,7 @@ pub(crate) fn serve(
     if data.is_terminated() { outcome } else { outcome.and(end_of_data(data.blocking_recv())) }
 }
 
-/// What a node is made of, beside its opened directory.
+/// The components of a shard, apart from its opened data directory.
 pub(crate) struct Parts {
     pub(crate) data: DataServer,
     pub(crate) control: ControlParts,
@@ -118,7 +118,7 @@ pub(crate) fn assemble(
     }
     let limits = ExecutorLimits::of(config);
     let writer = opened.store.writer();
-    let writer = writer.ok_or_else(|| RunError::ended("store", &"it has a writer already"))?;
+    let writer = writer.ok_or_else(|| RunError::ended("store", &"its writer is already in use"))?;
     let (clock, identity) = (opened.clock.clone(), opened.identity.clone());
     let executor = Executor::new(writer, clock, identity, limits, Arc::clone(&metrics));
     let (requests, receiver) = mpsc::unbounded_channel();
@@ -136,11 +136,11 @@ pub(crate) fn assemble(
     let control =
         ControlParts { config: config.clone(), http, peer, requests, registry, clients: metrics };
     let Addresses { resp, http, peer, .. } = &config.addresses;
-    tracing::info!(server = %config.name, %resp, %http, %peer, "listening");
+    tracing::info!(shard = %config.name, %resp, %http, %peer, "listening");
     Ok(Parts { data, control, drain })
 }
 
-/// Runs the control thread until it is time to stop, then drains every part.
+/// Runs the control task until `stop` completes or a thread exits, then drains all components.
 pub(crate) async fn supervise(
     opened: Opened,
     parts: ControlParts,
@@ -160,10 +160,10 @@ pub(crate) async fn supervise(
         }
     };
     if let Err(unfinished) = drain.finish(drain_wait).await {
-        tracing::warn!(tokens = unfinished.tokens, "some work was not finished in time");
+        tracing::warn!(tokens = unfinished.tokens, "some tasks did not finish draining in time");
     }
     match outcome {
-        // It was told to end, and may have failed at that.
+        // The control task may have failed while shutting down.
         Ok(()) if control.is_finished() => end_of_control(control.await),
         outcome => outcome,
     }
@@ -179,7 +179,7 @@ pub(crate) fn end_of_data(result: Result<io::Result<()>, RecvError>) -> Result<(
     ended.map_err(|error| RunError::ended("data thread", &error))
 }
 
-/// Opens a listener that a restart can open again at once.
+/// Binds a listener whose address can be reused immediately after a restart.
 pub(crate) fn listen(
     address: SocketAddr,
     purpose: &'static str,

@@ -1,4 +1,4 @@
-//! Pure. What a node is told at its start, every bound included.
+//! Pure. The configuration of a storage process, including its limits.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -13,63 +13,61 @@ use crate::Access;
 use crate::ownership::RingSource;
 use crate::transfer::{HandoffLimits, Rests};
 
-/// Bytes in a mebibyte.
 const MIB: usize = 1024 * 1024;
 
-/// The configuration of one node process.
+/// The configuration of a host, a replica or an unreplicated shard.
 #[derive(Clone, Debug)]
 pub struct Config {
-    /// The name in the ring, such as `kv-1`.
+    /// The name of the shard or host, such as `kv-1`.
     pub name: String,
-    /// The cluster that the server belongs to.
+    /// The cluster that the shard belongs to.
     pub cluster: ClusterId,
-    /// Where everything is kept. A directory of another cluster or server is refused.
+    /// The data directory. A directory that belongs to another cluster or shard is refused.
     pub data_dir: PathBuf,
-    /// Where it listens, and where it reads the ring.
+    /// The listen addresses and the source of the ring document.
     pub addresses: Addresses,
-    /// Where the server has several copies, those.
+    /// The replication settings, if this process is a replica.
     pub copies: Option<CopiesConfig>,
     /// The command line without the program name. A host passes it on to its replicas.
     pub arguments: Vec<OsString>,
     /// The directory for the log files of replicas. Setting it makes this a host of `ringkv local`.
     pub replica_logs: Option<PathBuf>,
-    /// Who may talk to it.
+    /// The credentials that clients and peers must present.
     pub access: Access,
-    /// Whether the end of standard input ends the process, as of a child that must not outlive its
-    /// parent.
+    /// Whether to exit when standard input closes, so that a child does not outlive its parent.
     pub exit_with_stdin: bool,
-    /// When a write may be answered, and how much memory and journal storage takes.
+    /// The store's durability mode, and its memory and WAL limits.
     pub store: StoreConfig,
-    /// The longest value, in bytes.
+    /// The maximum size of a value, in bytes.
     pub value_bytes_max: usize,
-    /// The longest reply to one command, in bytes.
+    /// The maximum size of the reply to one command, in bytes.
     pub reply_bytes_max: usize,
-    /// RESP connections at a time; one more is told so and disconnected.
+    /// The maximum number of RESP connections. Further clients get an error and are disconnected.
     pub clients_max: usize,
-    /// Unsent answer bytes of one client from which on no more of its commands are executed.
+    /// The size of a client's unsent replies, in bytes, at which its commands are paused.
     pub output_bytes_pause: usize,
-    /// Bytes of commands that are read from one client meanwhile, for it may read only when it has
-    /// sent everything.
+    /// How many bytes of commands are buffered for a paused client. Some clients read no replies
+    /// until they have sent their whole pipeline.
     pub ahead_bytes_max: usize,
-    /// How long a client that has sent so much may read nothing before it is disconnected.
+    /// How long a client that has filled that buffer may read nothing before it is disconnected.
     pub unread_wait: Duration,
-    /// Commands without an answer and answers that are not read, in bytes, over all clients; then
-    /// the client is disconnected that leaves the most unread.
+    /// The limit on pending commands and unread replies across all clients, in bytes. Above it, the
+    /// client with the most unread replies is disconnected.
     pub clients_bytes_max: usize,
-    /// Bytes of writes that are not committed yet from which on commands wait.
+    /// The size of uncommitted writes, in bytes, at which commands start to wait.
     pub pending_bytes_max: usize,
-    /// The bounds of handoffs.
+    /// The limits on handoffs.
     pub handoff: HandoffLimits,
-    /// Shared by all servers that share processors.
+    /// Paces background scans. Shards that run on the same processors share one instance.
     pub rests: Rests,
     /// How long a direct client's command may wait for a handoff.
     pub hold_wait: Duration,
-    /// How long the end of the process may take.
+    /// The time limit for a graceful shutdown.
     pub drain_wait: Duration,
 }
 
 impl Config {
-    /// The documented defaults for this server: names, addresses and the directory have none.
+    /// Creates a configuration with the documented defaults.
     #[must_use]
     pub fn new(name: String, cluster: ClusterId, data_dir: PathBuf, addresses: Addresses) -> Self {
         Self {
@@ -98,7 +96,7 @@ impl Config {
         }
     }
 
-    /// The same for work on the directory alone: nothing listens.
+    /// Creates a configuration for offline work on a data directory, with placeholder addresses.
     #[must_use]
     pub fn for_directory(name: String, cluster: ClusterId, data_dir: PathBuf) -> Self {
         let any = SocketAddr::from(([127, 0, 0, 1], 0));
@@ -111,56 +109,54 @@ impl Config {
         )
     }
 
-    /// How long connections may take at the end; the rest brings everything to disk.
+    /// How long connections may take to drain. The rest of the shutdown time is for syncing data.
     pub(crate) fn connections_drain_wait(&self) -> Duration {
         self.drain_wait / 2
     }
 
-    /// For how long of that commands are still read. Nobody is served until a leader has handed
-    /// over, and a router whose machine has died never says that it is done.
+    /// How long a draining connection still reads commands. This is short for a replica: its shard
+    /// is unavailable until leadership is transferred, and a router on a failed node never closes.
     pub(crate) fn last_commands_wait(&self) -> Duration {
         const BEFORE_HANDOVER: Duration = Duration::from_millis(50);
         self.copies.as_ref().map_or(self.connections_drain_wait() / 2, |_| BEFORE_HANDOVER)
     }
 
-    /// What the decoder of commands takes.
     pub(crate) fn decoder_limits(&self) -> resp::Limits {
         resp::Limits::for_values(self.value_bytes_max.max(MAX_KEY_BYTES))
     }
 }
 
-/// Where a copy belongs. Its directory is of no use anywhere else: it would bring other data, or
-/// vote twice.
+/// The group and host that a replica belongs to. Its directory is refused anywhere else, where it
+/// would introduce foreign data or vote twice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seat {
-    /// The random id of all copies with one common log.
+    /// The ID of the replica group, whose members share one log.
     pub group: u64,
-    /// The name of its host.
+    /// The name of the replica's host.
     #[serde(default)]
     pub host: String,
 }
 
-/// What one of several copies of a server is told at its start. Where the others are it learns over
-/// HTTP.
+/// The startup settings of a replica. It receives the addresses of its peers later, over HTTP.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopiesConfig {
-    /// Where it listens for the others.
+    /// The listen address for connections from other replicas.
     pub address: SocketAddr,
-    /// Which copy it is.
+    /// The replica's group and host.
     pub seat: Seat,
-    /// Without them a majority is asked before commands run, and no clock is trusted.
+    /// Whether reads use a lease. If not, they wait for a quorum and do not rely on clocks.
     pub uses_leases: bool,
 }
 
-/// Where a node listens, and where it reads the ring.
+/// The listen addresses of a process, and its source of the ring document.
 #[derive(Clone, Debug)]
 pub struct Addresses {
-    /// Where routers and other RESP clients connect.
+    /// The address for routers and other RESP clients.
     pub resp: SocketAddr,
-    /// Where health, metrics and administration are served.
+    /// The address for health checks, metrics and the admin API.
     pub http: SocketAddr,
-    /// Where other servers connect for handoffs.
+    /// The address for handoffs from other shards.
     pub peer: SocketAddr,
-    /// Where the committed ring document is read.
+    /// The source of the committed ring document.
     pub ring_source: RingSource,
 }

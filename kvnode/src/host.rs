@@ -29,7 +29,7 @@ use api::{HostApi, Orders};
 use volume::{Entry, Volume};
 pub use volume::{Entry as HostEntry, create_host_file};
 
-/// Runs until a signal says stop. Blocks this thread.
+/// Runs a host until the process receives a shutdown signal. Blocks this thread.
 pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     let (stop, runtime) = (CancellationToken::new(), app::runtime()?);
     let signals = runtime.block_on(async { Shutdown::listen(config.exit_with_stdin) });
@@ -42,12 +42,11 @@ pub(crate) fn run(config: &Config) -> Result<(), RunError> {
     run_until(config, &DataServer::start, &stop)
 }
 
-/// Runs a host as a part of this process until `stop` is cancelled. An unreplicated shard executes
-/// its commands on one of `threads`, which it may share with other shards and routers. Blocks this
-/// thread.
+/// Runs a host inside this process until `stop` is cancelled. Blocks this thread. An unreplicated
+/// shard executes its commands on one of `threads`, which other shards and routers may share.
 ///
 /// # Errors
-/// The host could not start, or a part of it failed.
+/// Fails if the host cannot start or one of its components fails.
 pub fn run_beside_others(
     config: &Config,
     threads: &LocalPoolHandle,
@@ -70,7 +69,7 @@ fn run_until(
             Some(entries) => {
                 let runtime = app::runtime()?;
                 let ended = runtime.block_on(copies::run(config, entries, stop));
-                // Some of its threads may wait for a disk that hangs.
+                // Do not wait for the runtime's threads, which may be blocked on a hung disk.
                 runtime.shutdown_background();
                 ended?;
             }
@@ -80,7 +79,7 @@ fn run_until(
     Ok(())
 }
 
-/// Is the server, until the process is to end or to become a host.
+/// Serves the unreplicated shard until shutdown, or until a command switches to replicated mode.
 fn run_alone(
     config: &Config,
     volume: &Volume,
@@ -100,14 +99,14 @@ fn run_alone(
     app::serve(app::runtime()?, config, listeners, opened, start, async {
         let task = stop.run_until_cancelled(become_host(orders, volume)).await;
         is_discarded = task == Some(HostTask::Discard);
-        // The end would wait for questions that are open.
+        // Wake pending long polls, which would otherwise delay the shutdown.
         api.state.send_modify(|state| state.generation += 1);
         io::Result::Ok(())
     })?;
     if is_discarded { volume.vacate() } else { Ok(()) }
 }
 
-/// Ends when the volume has become that of a host, by this task.
+/// Waits for an operation that switches to replicated mode, writes `host.json`, and returns it.
 async fn become_host(mut orders: Orders, volume: &Volume) -> HostTask {
     loop {
         let (order, done) = orders.next().await;
@@ -117,12 +116,12 @@ async fn become_host(mut orders: Orders, volume: &Volume) -> HostTask {
                 volume.work(|it| it.check_room().and_then(|()| it.store(&[own].into()))).await
             }
             (HostTask::Discard, Some(_)) => volume.work(|it| it.store(&[].into())).await,
-            _ => Err(Refused::new(409, "not a host", "found a group for its own server first")),
+            _ => Err(Refused::new(409, "not a host", "bootstrap its own shard's group first")),
         };
         let is_host = stored.is_ok();
         let _ = done.send(stored);
         if is_host {
-            tracing::info!("this pod becomes a host of several copies");
+            tracing::info!("switching to replicated mode");
             return order.task;
         }
     }

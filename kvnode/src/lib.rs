@@ -1,5 +1,5 @@
-//! Shell. One server of the ring: the storage of its records, the commands on them, the ownership
-//! of its ranges, and the handoffs that move them.
+//! Shell. The storage process. It executes a shard's commands, tracks which ranges the shard owns,
+//! hands ranges off to other shards, and replicates writes.
 
 mod admin;
 mod app;
@@ -37,11 +37,11 @@ pub use shard_api::Access;
 pub use store::{Durability, StoreConfig};
 pub use transfer::{HandoffLimits, Rests};
 
-/// Runs a node, or one copy of it, until a signal says stop. Blocks this thread. A copy ends the
-/// process itself.
+/// Runs a replica, an unreplicated shard or a host, depending on `config`. Blocks this thread until
+/// a shutdown signal arrives. A replica exits the process instead of returning.
 ///
 /// # Errors
-/// It could not start, or a part of it ended by itself.
+/// Fails if startup fails or a component stops unexpectedly.
 pub fn run(config: &Config) -> Result<(), RunError> {
     match (&config.copies, &config.addresses.ring_source) {
         (Some(copies), _) => match replication::run(config, copies)? {},

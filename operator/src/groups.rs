@@ -22,7 +22,7 @@ pub(crate) struct Groups {
 }
 
 impl Groups {
-    /// Records what the pods report, at the time `now` of a monotonic clock.
+    /// Records the pods' reports. `now` is from a monotonic clock.
     pub(crate) fn learn(
         &mut self,
         hosts: Hosts,
@@ -39,7 +39,7 @@ impl Groups {
         self.placement.are_replicated()
     }
 
-    /// Where the coordinator reaches each shard.
+    /// The addresses at which the coordinator reaches each shard.
     pub(crate) fn addresses(
         &self,
         cluster: &ValidCluster,
@@ -60,7 +60,7 @@ impl Groups {
         }
     }
 
-    /// The commands to send to the pods. `draw` returns the id of a new group.
+    /// Plans the commands to send to the pods. The closure generates the ID of a new group.
     pub(crate) fn orders(
         &mut self,
         view: &View<'_>,

@@ -1,7 +1,7 @@
-//! Pure. On which hosts the copies of one server shall be, and the next step there.
+//! Pure. Decides which hosts should hold one shard's replicas, and plans the next step.
 //!
-//! Whoever starts the processes of copies tells a [`CopyGroup`] what they say, and does what it
-//! answers. None of that decides who leads: without it a group only stays where it is.
+//! The caller passes the replicas' reports to a [`CopyGroup`] and executes the steps that it
+//! returns. Raft elects the leader independently, so a group keeps working without a planner.
 
 #[cfg(test)]
 mod tests;
@@ -12,24 +12,25 @@ use std::time::Duration;
 use rebalance::{Copies, LastCopy};
 use shard_api::{CopyState, Roster, Standing};
 
-/// After so long a host whose copy was replaced is tried again. The substitute stays until the new
-/// copy there is complete.
+/// How long a host is avoided after its replica was given up. When the host is tried again, the
+/// substitute stays until the new replica is in sync.
 const RETRY_AFTER: Duration = Duration::from_secs(3_600);
 
-/// Copies are on so many hosts in a row at most. Else the only host of a zone would get them all.
+/// The number of consecutive hosts among which a shard's replicas are placed. Without this limit,
+/// the only host in a zone would get a replica of every shard.
 const MAX_REACH: usize = 6;
 
-/// What fails together with a host, as far as that is known.
+/// The failure domains of a host, if known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Site {
-    /// The name of its machine.
+    /// The name of the host's node.
     pub machine: Option<String>,
-    /// The name of that machine's zone.
+    /// The name of that node's zone.
     pub zone: Option<String>,
 }
 
 impl Site {
-    /// Whether both are known to share their machine, and their zone.
+    /// Returns whether the two sites are known to be on the same node, and in the same zone.
     #[must_use]
     pub fn shares(&self, other: &Self) -> (bool, bool) {
         let is_same = |own: &Option<String>, other| own.is_some() && own == other;
@@ -37,39 +38,39 @@ impl Site {
     }
 }
 
-/// What holds for all servers.
+/// The placement inputs that all shards share.
 #[derive(Clone, Copy, Debug)]
 pub struct CopyPolicy<'a> {
-    /// The hosts that stay, in order. Each is called as the server whose own host it is.
+    /// The desired hosts, in placement order. Each is named after its own shard.
     pub hosts: &'a [String],
-    /// Of hosts, by name.
+    /// The site of each host, by host name.
     pub sites: &'a BTreeMap<String, Site>,
-    /// Of each server.
+    /// The replication factor.
     pub copies: usize,
-    /// For so long a copy may be missing before another host gets one.
+    /// How long a replica may be unreachable, unhealthy or lagging before it is replaced.
     pub replace_after: Duration,
     /// A host that is about to lose its volume. Its replicas move to other hosts first.
     pub vacating: Option<&'a str>,
 }
 
-/// One thing to do for a group.
+/// The next action to take for a replica group.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyStep {
-    /// Start an empty copy on this host.
+    /// Start an empty replica on this host.
     Add(String),
-    /// End the copy on this host, and delete it: nobody counts on it.
+    /// Stop and delete the replica on this host. All remaining replicas know that it does not vote.
     Remove(String),
-    /// Only the copy on the server's own host is left, as wanted: start it without a group.
+    /// Convert the last replica, which is on the shard's own host, to an unreplicated shard.
     Dissolve,
 }
 
-/// What is known of the copies of one server.
+/// The observed and desired replicas of one shard.
 #[derive(Debug)]
 pub struct CopyGroup {
     server: String,
-    /// Those that there are, by their hosts.
+    /// The existing replicas, by host.
     copies: BTreeMap<String, Known>,
-    /// Until when hosts get no copy while there are others.
+    /// Hosts whose replica was given up, each with the time until which other hosts are preferred.
     avoided: BTreeMap<String, Duration>,
     wanted: Vec<String>,
     version: u64,
@@ -77,32 +78,32 @@ pub struct CopyGroup {
 
 #[derive(Debug, Default)]
 struct Known {
-    /// `None` while it does not answer.
+    /// The latest report, or `None` while the replica is unreachable.
     said: Option<CopyState>,
     missing_since: Option<Duration>,
 }
 
 impl CopyGroup {
-    /// Of a server that has copies on these hosts.
+    /// Creates the group of a shard that has replicas on `hosts`.
     pub fn new(server: &str, hosts: impl IntoIterator<Item = String>) -> Self {
         let copies = hosts.into_iter().map(|host| (host, Known::default())).collect();
         let (server, avoided) = (server.to_owned(), BTreeMap::new());
         Self { server, copies, avoided, wanted: Vec::new(), version: 0 }
     }
 
-    /// The copy on this host says this; `None` where it does not answer.
+    /// Records the state of the replica on `host`; `None` means that it is unreachable.
     pub fn learn(&mut self, host: &str, said: Option<CopyState>) {
         if let Some(known) = self.copies.get_mut(host) {
             known.said = said;
         }
     }
 
-    /// [`CopyStep::Add`] is done.
+    /// Records that [`CopyStep::Add`] has been executed.
     pub fn added(&mut self, host: &str) {
         self.copies.entry(host.to_owned()).or_default();
     }
 
-    /// This host is back, and may have a copy again.
+    /// Records that `host` is reachable again, so that it is no longer avoided.
     pub fn welcome(&mut self, host: &str) {
         self.avoided.remove(host);
         if let Some(known) = self.copies.get_mut(host) {
@@ -110,9 +111,9 @@ impl CopyGroup {
         }
     }
 
-    /// A copy goes by a roster of this version and with these wanted, which an earlier planner may
-    /// have made. A new planner adopts the first one that it sees, so that a restart changes
-    /// nothing. Any other is outranked.
+    /// Records the desired membership that a replica holds, which an earlier planner may have sent.
+    /// A new planner adopts the first one that it sees, so that a restart changes nothing. After
+    /// that, it supersedes a newer or conflicting membership by moving to a higher version.
     pub fn outrank(&mut self, version: u64, wanted: &[String]) {
         if self.version == 0 {
             (self.version, self.wanted) = (version, wanted.to_vec());
@@ -121,42 +122,42 @@ impl CopyGroup {
         }
     }
 
-    /// The hosts that have a copy.
+    /// The hosts that have a replica.
     pub fn hosts(&self) -> impl Iterator<Item = &String> {
         self.copies.keys()
     }
 
-    /// [`CopyStep::Remove`] is done.
+    /// Records that [`CopyStep::Remove`] has been executed.
     pub fn removed(&mut self, host: &str) {
         self.copies.remove(host);
     }
 
-    /// What the copies are told, but for their addresses and the rate.
+    /// The desired membership, without addresses or a rate limit.
     #[must_use]
     pub fn roster(&self) -> Roster {
         Roster { version: self.version, wanted: self.wanted.clone(), ..Roster::default() }
     }
 
-    /// The host whose copy acts as the server.
+    /// The host of the current leader, if any.
     #[must_use]
     pub fn leader(&self) -> Option<&str> {
         self.leading().map(|(host, _)| host.as_str())
     }
 
-    /// How many copies vote, by that one; none while that changes.
+    /// The number of voters that the leader reports; 0 without a leader or while the voters change.
     #[must_use]
     pub fn n_voters(&self) -> usize {
         self.leading().map_or(0, |(_, said)| said.voters.len())
     }
 
-    /// Decides where copies shall be at this time of a monotonic clock, and what to do next.
+    /// Updates the desired hosts and returns the next step. `now` is from a monotonic clock.
     pub fn plan(&mut self, policy: CopyPolicy<'_>, now: Duration) -> Option<CopyStep> {
         self.note_missing(policy.replace_after, now);
         let wanted = self.placement(policy);
         if wanted != self.wanted {
             (self.wanted, self.version) = (wanted, self.version.saturating_add(1));
         }
-        // Without one only a person goes on: empty directories may be disks that are not mounted.
+        // Only a user may recover a leaderless group: an empty directory may be an unmounted disk.
         self.leading()?;
         if let Some(new) = self.wanted.iter().find(|host| !self.copies.contains_key(*host)) {
             return Some(CopyStep::Add(new.clone()));
@@ -170,7 +171,7 @@ impl CopyGroup {
         }
     }
 
-    /// How the copies stand.
+    /// Summarizes the state of the replicas.
     #[must_use]
     pub fn status(&self, policy: CopyPolicy<'_>) -> Copies {
         let hosts = self.copies.keys().map(|host| (host.clone(), self.standing(host)));
@@ -198,35 +199,35 @@ impl CopyGroup {
             && self.leading().is_some_and(|(_, said)| all_vote(said))
     }
 
-    /// What a person should know, with the remedy.
+    /// Describes the problems that a user should know about, with their remedies.
     #[must_use]
     pub fn reasons(&self) -> Vec<String> {
         let server = &self.server;
         let of_copies = self.copies.iter().filter_map(|(host, known)| {
             let what = match (&known.said, self.standing(host)) {
                 (Some(CopyState { trouble: Some(trouble), .. }), _) => {
-                    format!("is not well: {trouble}")
+                    format!("is unhealthy: {trouble}")
                 }
-                (_, Standing::Away) => "does not answer; its log may say why".to_owned(),
-                (_, Standing::Different) => "has other records than the leader; check memory and \
-                    disks of both, and remove the directory `store` of the wrong one"
+                (_, Standing::Away) => "is unreachable; check its log".to_owned(),
+                (_, Standing::Different) => "has diverged from the leader; check the memory and \
+                    disks of both, and delete the `store` directory of the faulty one"
                     .to_owned(),
                 _ => return None,
             };
-            Some(format!("the copy of {server} on {host} {what}"))
+            Some(format!("the replica of {server} on {host} {what}"))
         });
         let loss = self.last_copy().map(|LastCopy { host, has_data, .. }| {
-            let but = if has_data { format!(" but that on {host}") } else { String::new() };
+            let but = if has_data { format!(" except on {host}") } else { String::new() };
             format!(
-                "{server} has no copy left{but}: bring others back, or see what it costs to go on \
-                 without: ringkv accept-loss {server}"
+                "{server} has no replica left{but}; bring the others back, or review the cost of \
+                 continuing without them: ringkv accept-loss {server}"
             )
         });
         loss.into_iter().chain(of_copies).collect()
     }
 
-    /// The only copy with data that answers, where it cannot lead by itself; or any, where all
-    /// answer and none has data.
+    /// The replica from which a group that has lost its quorum can be recovered: the only reachable
+    /// one with data, unless it can lead by itself. If all are reachable and empty, any of them.
     #[must_use]
     pub fn last_copy(&self) -> Option<LastCopy> {
         let (with_data, empty): (Vec<_>, Vec<_>) =
@@ -240,9 +241,9 @@ impl CopyGroup {
         Some(LastCopy { host: host.clone(), has_data, leaderless_since_ms })
     }
 
-    /// The server's own host and the next ones, on other machines and in other zones first: few
-    /// fixed groups lose data far less often than random ones. The copies of a server that leaves
-    /// stay where they are.
+    /// Chooses the desired hosts: the shard's own host and those that follow it, preferring other
+    /// nodes and zones. A few fixed combinations lose data far less often than random ones. The
+    /// replicas of a shard that is being removed stay where they are.
     fn placement(&self, policy: CopyPolicy<'_>) -> Vec<String> {
         if policy.copies == 1 {
             return vec![self.server.clone()];
@@ -265,7 +266,7 @@ impl CopyGroup {
         let mut chosen: Vec<String> = Vec::new();
         for _ in 0..policy.copies {
             let shares = |a, b| Some(policy.sites.get(a)?.shares(policy.sites.get(b)?));
-            // Waiting for a missing replica is safer than a quorum on one machine.
+            // Waiting for a missing replica is safer than putting a quorum on one node.
             let cost = |host| {
                 let nearness = chosen.iter().filter_map(|other| shares(host, other)).max();
                 let (shares_machine, shares_zone) = nearness.unwrap_or_default();
@@ -278,7 +279,8 @@ impl CopyGroup {
         chosen
     }
 
-    /// Without a leader no copy is complete, and none is to blame.
+    /// Starts avoiding hosts whose replica has been missing for `replace_after`. Without a leader
+    /// no replica can be in sync, so none is marked as missing.
     fn note_missing(&mut self, replace_after: Duration, now: Duration) {
         self.avoided.retain(|_, until| now < *until);
         let Some((leader, said)) = self.leading() else { return };
@@ -310,7 +312,8 @@ impl CopyGroup {
         }
     }
 
-    /// Each of them has to know it: one that does not would ask a deleted copy for its vote.
+    /// Whether every desired replica reports exactly the desired replicas as voters, and one leads.
+    /// A replica with an outdated set of voters could wait for the vote of a deleted replica.
     fn only_wanted_vote(&self) -> bool {
         let said: Option<Vec<_>> = self.wanted.iter().map(|host| self.said(host)).collect();
         said.is_some_and(|said| {

@@ -1,5 +1,5 @@
-//! Pure. The replica groups of one cluster, as the hosts report them, and where each shard is
-//! reached. Nothing here is persisted: after a restart it is all derived from the reports again.
+//! Pure. Derives a cluster's replica groups and shard addresses from the hosts' reports. Nothing
+//! here is persisted: after a restart, all state is derived from the reports again.
 
 mod orders;
 #[cfg(test)]
@@ -20,58 +20,59 @@ use crate::view::{Desired, Infrastructure};
 #[derive(Default)]
 pub struct Groups {
     hosts: Hosts,
-    /// The servers of the ring document; `None` before there is one.
+    /// The shards that the ring document lists; `None` if there is no document yet.
     listed: Option<BTreeMap<String, Incarnation>>,
     by_server: BTreeMap<String, Group>,
-    /// Groups of which nothing is needed any more, by server and id.
+    /// Groups whose remaining replicas should be deleted, as pairs of shard and group ID.
     ended: BTreeSet<(String, Option<u64>)>,
-    /// Of each pod; while it has no machine, the last one.
+    /// The site of each host. A pod that is not scheduled keeps its last known site.
     sites: BTreeMap<String, Site>,
-    /// The time of a monotonic clock.
+    /// The time of the last observation, by a monotonic clock.
     now: Duration,
 }
 
-/// The group that is a server.
+/// The replica group that currently represents a shard.
 struct Group {
     id: u64,
     incarnation: Incarnation,
     copies: CopyGroup,
-    /// The host that leads or did so last, and where the server is reached there.
+    /// The host of the current or most recent leader, and the shard's addresses on that host.
     leader: Option<(String, ServerAddresses)>,
-    /// A new server gets no keys before.
+    /// Whether the group has ever had several voters. Until then, a new shard receives no ranges.
     was_complete: bool,
 }
 
-/// The copies of one server.
+/// The observed state of one shard's replica group.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct GroupFacts {
     /// The state of each replica.
     pub copies: Copies,
-    /// Whether its server is new, and has neither keys nor a second copy yet.
+    /// Whether the shard is still being created: it has neither ranges nor a second voter.
     pub is_new: bool,
-    /// The hosts that are to have them.
+    /// The hosts that should have a replica.
     pub wanted: Vec<String>,
-    /// By its leader: four for a moment while that is replaced, and none while they change.
+    /// The number of voters that the leader reports: briefly four while the leader is being
+    /// replaced, and 0 without a leader or while the voters change.
     pub n_voters: usize,
-    /// The replicas on hosts that answer, without those that are known to be empty. A replica
-    /// itself is silent for a moment whenever it gains or loses the leadership.
+    /// The number of replicas on reachable hosts, except those known to be empty. This goes by the
+    /// host because a replica is briefly unreachable whenever it gains or loses leadership.
     pub n_present: usize,
     /// The host of the current or most recent leader.
     pub last_leader: Option<String>,
-    /// What is wrong with copies, by host.
+    /// The health problems that replicas report, by host.
     pub troubles: BTreeMap<String, String>,
-    /// Where one copy is left: its host, and the name by which the loss of the others is accepted.
+    /// If only one replica survives: its host, and the ID with which a user can accept the loss.
     pub loss: Option<(String, Incarnation)>,
 }
 
 impl GroupFacts {
-    /// Whether its copy in this host votes and keeps up.
+    /// Whether the replica on `host` is a voter and in sync.
     #[must_use]
     pub fn counts_on(&self, host: &str) -> bool {
         self.copies.hosts.get(host) == Some(&Standing::Complete)
     }
 
-    /// Whether it goes on without these hosts.
+    /// Whether a quorum of in-sync voters would remain without `hosts`.
     #[must_use]
     pub fn outlives(&self, hosts: &[&str]) -> bool {
         let left = self.copies.hosts.keys().filter(|host| !hosts.contains(&host.as_str()));
@@ -80,7 +81,7 @@ impl GroupFacts {
 }
 
 impl Groups {
-    /// Takes what there is now.
+    /// Records the hosts' reports and sites, and the ring document. `now` is monotonic time.
     pub fn learn(
         &mut self,
         hosts: Hosts,
@@ -112,7 +113,8 @@ impl Groups {
         groups.any(|(server, it)| self.listed.is_none() || self.lists(server, it.incarnation))
     }
 
-    /// Where the coordinator is to find the servers.
+    /// The addresses at which the coordinator should reach each shard. A new shard that should be
+    /// replicated is omitted until it has several voters, so that it receives no ranges before.
     pub fn addresses(
         &self,
         desired: &Desired,
@@ -132,7 +134,8 @@ impl Groups {
                 addresses.extend(group.leader.clone().map(|(_, at)| (server.clone(), at)));
             }
         }
-        // Any server may have the latest ring document, but for what is left of one that has gone.
+        // Without a ring document, the coordinator recovers it from the shards. Any of them may
+        // hold the newest one, so it must see all or none. Remnants of removed shards are ignored.
         let lacks = |server: &String| {
             let counts = |it: &Group| desired.wants(server) || it.copies.last_copy().is_none();
             self.by_server.get(server).is_some_and(counts) && !addresses.contains_key(server)
@@ -185,8 +188,9 @@ impl Groups {
         &self.hosts
     }
 
-    /// Takes the group of a server out: of those that pods name, the latest with the incarnation
-    /// that the ring lists. So neither an empty volume wins, nor one that was away for long.
+    /// Removes the shard's group from the map and returns the one that now represents the shard:
+    /// the newest group, preferring those whose incarnation the ring document lists. Neither an
+    /// empty volume nor an outdated one can therefore prevail.
     fn choose(&mut self, server: &str) -> Option<Group> {
         let known = self.by_server.remove(server);
         let said = self.hosts.copies_of(server).filter(|(.., it)| !self.has_ended(server, it));
@@ -198,7 +202,8 @@ impl Groups {
         Some(known.filter(|known| known.id == id).unwrap_or(new))
     }
 
-    /// Whether the server is the only copy in its own pod, and this group is what is left of it.
+    /// Whether `group` is only a remnant, because the shard runs unreplicated on its own host. With
+    /// the same incarnation, a group that has a leader wins. Otherwise the ring document decides.
     fn is_alone_again(&self, server: &str, group: &Group) -> bool {
         self.only_copy(server).is_some_and(|only| match only.incarnation == group.incarnation {
             true => group.copies.leader().is_none(),
@@ -217,7 +222,7 @@ impl Groups {
         }
     }
 
-    /// Those that have a pod, a copy or a group.
+    /// The shards that have a host, a replica or a group.
     fn servers(&self) -> BTreeSet<String> {
         let named = self.hosts.0.values().flat_map(|host| host.copies.keys());
         named.chain(self.hosts.0.keys()).chain(self.by_server.keys()).cloned().collect()
@@ -228,7 +233,7 @@ impl Groups {
         desired.replication_factor > 1 || !self.by_server.is_empty()
     }
 
-    /// The unreplicated shard that this host serves itself, if it responds and does so.
+    /// The unreplicated shard that `host` serves itself, if the host is reachable and has one.
     pub fn only_copy(&self, host: &str) -> Option<&HostedCopy> {
         self.hosts.answering(host)?.copies.get(host).filter(|copy| copy.group.is_none())
     }
@@ -237,7 +242,8 @@ impl Groups {
         self.hosts.answering(host).is_some()
     }
 
-    /// Whether it is known what each volume holds.
+    /// Whether every volume that may hold relevant data is on a reachable host. Retained volumes
+    /// matter only if there is no ring document.
     fn all_answer(&self, infrastructure: &Infrastructure) -> bool {
         let Infrastructure { volumes, retained_volumes, .. } = infrastructure;
         let mut volumes =
@@ -253,11 +259,13 @@ impl Groups {
         self.listed_as(server) == Some(incarnation)
     }
 
-    /// Whether the server is known to own no key.
+    /// Whether the shard is known to own no keys.
     fn is_unlisted(&self, server: &str) -> bool {
         self.listed.is_some() && self.listed_as(server).is_none()
     }
 
+    /// Whether this replica belongs to a group that was given up. A replica of a listed shard that
+    /// turns out to have data revives its group: its disk may have been mounted late.
     fn has_ended(&self, server: &str, copy: &HostedCopy) -> bool {
         let is_empty = copy.state.as_ref().is_some_and(|state| !state.has_data);
         (is_empty || self.is_unlisted(server))
@@ -284,8 +292,8 @@ impl Group {
         }
     }
 
-    /// Where only one copy is left: its host, and the name by which a person accepts the loss of
-    /// the others. That is of this group and term, so an old acceptance never fits again.
+    /// If only one replica survives, returns its host and the ID with which a user accepts the
+    /// loss. The ID combines the group ID and the term, so an acceptance never applies to a later loss.
     fn loss(&self, server: &str, hosts: &Hosts) -> Option<(String, Incarnation)> {
         let last = self.copies.last_copy().filter(|last| last.has_data)?;
         let term = hosts.answering(&last.host)?.copies.get(server)?.state.as_ref()?.term;

@@ -22,12 +22,12 @@ pub struct Desired {
     pub vacating: Option<String>,
 }
 
-/// The hosts and volumes that exist, whether or not they respond. All are named by their host.
+/// The hosts and volumes that exist, whether or not they respond. Volumes have their host's name.
 #[derive(Clone, Debug, Default)]
 pub struct Infrastructure {
     /// All hosts, including those that have no address yet.
     pub hosts: BTreeSet<String>,
-    /// Where each host serves its own shard while that shard is unreplicated.
+    /// The addresses at which each host serves its own shard while that shard is unreplicated.
     pub addresses: BTreeMap<String, ServerAddresses>,
     /// The volumes that may hold data.
     pub volumes: BTreeSet<String>,
@@ -39,7 +39,7 @@ pub struct Infrastructure {
     pub has_mixed_releases: bool,
 }
 
-/// One cluster at one moment.
+/// A point-in-time view of one cluster.
 #[derive(Clone, Copy)]
 pub struct View<'a> {
     /// The desired state.

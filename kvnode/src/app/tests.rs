@@ -12,7 +12,7 @@ use crate::unreplicated::run;
 
 fn ask(client: &mut Client, line: &str) -> Value {
     let words: Vec<&str> = line.split(' ').collect();
-    client.ask_node("a", &words).unwrap().expect("the node is there")
+    client.ask_node("a", &words).unwrap().expect("the shard is running")
 }
 
 fn version_of_k(client: &mut Client) -> i64 {
@@ -20,7 +20,7 @@ fn version_of_k(client: &mut Client) -> i64 {
 }
 
 #[test]
-fn a_node_keeps_its_data_over_a_restart() {
+fn a_shard_keeps_its_data_across_a_restart() {
     let mut cluster = Cluster::of(&["a"], Durability::Always);
     let mut client = cluster.client();
     client.set("k", "v");
@@ -40,7 +40,7 @@ fn a_node_keeps_its_data_over_a_restart() {
 }
 
 #[test]
-fn expired_records_leave_the_disk() {
+fn expired_records_are_deleted_from_disk() {
     let cluster = Cluster::of(&["a"], Durability::Always);
     let mut client = cluster.client();
     for n in 0..50 {
@@ -53,7 +53,7 @@ fn expired_records_leave_the_disk() {
 }
 
 #[test]
-fn a_start_that_is_refused_names_the_remedy() {
+fn startup_errors_name_the_cause_and_the_remedy() {
     let mut cluster = Cluster::new(Durability::Always);
     cluster.start("a");
     cluster.stop("a");

@@ -1,4 +1,4 @@
-//! Shell. `/admin/v1/host`: what a pod holds, and orders to change that.
+//! Shell. Serves `/admin/v1/host`: `GET` long-polls the host's state, and `POST` sends a command.
 
 use std::collections::BTreeMap;
 
@@ -13,28 +13,28 @@ use crate::admin::long_poll::Known;
 use crate::admin::{Body, Refused};
 use crate::config::Config;
 
-/// Orders that wait for the disk; one more is refused.
+/// The capacity of the command queue. Further commands are rejected.
 const MAX_WAITING: usize = 16;
 
 type Done = oneshot::Sender<Result<(), Refused>>;
 
-/// What requests are answered from.
+/// The state that the HTTP handlers share with the host.
 #[derive(Clone)]
 pub(super) struct HostApi {
     pub(super) state: watch::Sender<HostState>,
     orders: mpsc::Sender<(HostOrder, Done)>,
 }
 
-/// The orders that come, one at a time.
+/// The receiving end of the command queue.
 pub(super) struct Orders {
     api: HostApi,
     waiting: mpsc::Receiver<(HostOrder, Done)>,
 }
 
 impl HostApi {
-    /// Of a host without copies.
+    /// Creates the API of a host that has no replicas yet.
     pub(super) fn new(config: &Config) -> (Self, Orders) {
-        // Not one that an asker has from before a restart.
+        // Start at a random generation, so that it differs from any that was seen before a restart.
         let (generation, name) = (OsRng.next_u64() >> 16, config.name.clone());
         let state =
             HostState { generation, cluster: config.cluster, name, copies: BTreeMap::new() };
@@ -47,12 +47,12 @@ impl HostApi {
         Router::new().route("/admin/v1/host", get(state).post(order)).with_state(self.clone())
     }
 
-    /// What is said of the copy of a server.
+    /// The published state of the shard's replica.
     pub(super) fn copy(&self, server: &str) -> Option<HostedCopy> {
         self.state.borrow().copies.get(server).cloned()
     }
 
-    /// Changes what is said of the copies.
+    /// Edits the published replicas, and wakes long polls if anything has changed.
     pub(super) fn edit(&self, edit: impl FnOnce(&mut BTreeMap<String, HostedCopy>)) {
         self.state.send_if_modified(|state| {
             let before = state.copies.clone();
@@ -65,14 +65,15 @@ impl HostApi {
 
     fn enqueue(&self, order: HostOrder) -> oneshot::Receiver<Result<(), Refused>> {
         let (done, outcome) = oneshot::channel();
-        // Where there is no room, `done` is dropped.
+        // If the queue is full, `done` is dropped, which the handler reports as "busy".
         let _ = self.orders.try_send((order, done));
         outcome
     }
 }
 
 impl Orders {
-    /// The next one that still fits, and that somebody still waits for.
+    /// Returns the next command whose sender is still waiting and that was planned for this host
+    /// and its current replica. Other commands are rejected.
     pub(super) async fn next(&mut self) -> (HostOrder, Done) {
         while let Some((order, done)) = self.waiting.recv().await {
             let held = self.api.copy(&order.server).map(|copy| copy.identity());
@@ -86,9 +87,9 @@ impl Orders {
     }
 }
 
-/// The answer to an order that was planned from something else than there is now.
+/// The error for a command that was planned from an outdated state.
 pub(super) fn outdated() -> Refused {
-    Refused::new(409, "outdated order", "see GET /admin/v1/host, and plan again")
+    Refused::new(409, "outdated command", "see GET /admin/v1/host, and plan again")
 }
 
 async fn state(State(api): State<HostApi>, Query(known): Query<Known>) -> Json<HostState> {
@@ -99,7 +100,7 @@ async fn order(
     State(api): State<HostApi>,
     Body(order): Body<HostOrder>,
 ) -> Result<Json<Accepted>, Refused> {
-    let busy = |_| Refused::new(429, "busy", "this host is at work, or ends; ask again");
+    let busy = |_| Refused::new(429, "busy", "the host is busy or shutting down; retry");
     api.enqueue(order).await.map_err(busy)?.map(|()| Json(Accepted {}))
 }
 
@@ -111,7 +112,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn orders_are_bounded_and_those_that_do_not_fit_are_refused() {
+    async fn outdated_commands_and_commands_beyond_the_queue_limit_are_rejected() {
         let (api, mut orders) =
             HostApi::new(&Config::for_directory("kv-0".into(), ClusterId(1), "".into()));
         let order = |host: &str, seen, group| {
@@ -121,7 +122,7 @@ mod tests {
         let unfit = [order("kv-9", None, 1), order("kv-0", Some((Incarnation(1), None)), 2)];
         drop(order("kv-0", None, 3));
         let _waiting: Vec<_> = (3..MAX_WAITING).map(|_| order("kv-0", None, 4)).collect();
-        order("kv-0", None, 5).await.expect_err("one too many");
+        order("kv-0", None, 5).await.expect_err("the queue is full");
         assert_eq!(orders.next().await.0.task, HostTask::Found(4));
         for outcome in unfit {
             assert_eq!(outcome.await.unwrap().unwrap_err().0.status, 409);

@@ -1,5 +1,5 @@
-//! Shell. A host at work: it runs the copies that its volume names, and carries out orders. It
-//! decides nothing, and needs nobody to go on as it is.
+//! Shell. A host in replicated mode: runs the replicas that `host.json` lists, and executes host
+//! commands. It makes no placement decisions, and keeps its replicas running without the operator.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -30,7 +30,7 @@ use crate::run_error::RunError;
 /// How long replicas may take to exit before they are killed. They limit that time themselves,
 /// unless they hang.
 const MAX_STOP_TIME: Duration = Duration::from_secs(15);
-/// Before a founding that has failed is tried again.
+/// Delay before retrying a failed bootstrap.
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 struct Host<'a> {
@@ -40,11 +40,11 @@ struct Host<'a> {
     running: BTreeMap<String, AbortOnDropHandle<()>>,
     api: HostApi,
     hosts: watch::Receiver<Hosts>,
-    /// Ends the host and its copies.
+    /// Stops the host and its replicas.
     stop: CancellationToken,
 }
 
-/// Until the process is to end, or the volume is that of a server with one copy again.
+/// Runs the replicas until `stop` is cancelled or the volume becomes unreplicated again.
 pub(super) async fn run(
     config: &Config,
     entries: Entries,
@@ -64,7 +64,7 @@ pub(super) async fn run(
         stop: stop.child_token(),
     };
     host.entries.keys().for_each(|server| host.publish(server));
-    tracing::info!(servers = ?host.entries.keys(), "this pod hosts copies");
+    tracing::info!(shards = ?host.entries.keys(), "hosting replicas");
     let (routes, (_drain, never)) = (host.routes(), shell::drain::channel());
     tokio::select! {
         () = host.work(orders) => Ok(()),
@@ -109,7 +109,7 @@ impl Host<'_> {
 
     async fn obey(&mut self, order: HostOrder) -> Result<(), Refused> {
         let HostOrder { server, task, .. } = order;
-        self.ports(&server).ok_or_else(|| Refused::new(400, "no such server", &server))?;
+        self.ports(&server).ok_or_else(|| Refused::new(400, "no such shard", &server))?;
         let name = server.clone();
         match (task, self.api.copy(&server)) {
             (HostTask::Wish(wish), Some(held)) if wish.version >= held.wish.version => {
@@ -125,18 +125,18 @@ impl Host<'_> {
                 self.record(&server, Some(Entry { incarnation, group, is_founded: false })).await?;
             }
             (HostTask::Join(incarnation, group), None) => {
-                tracing::info!(server, "this pod gets a copy");
+                tracing::info!(server, "adding a replica");
                 self.volume.work(move |it| it.discard(&name, group)).await?;
                 self.record(&server, Some(Entry { incarnation, group, is_founded: true })).await?;
             }
             (HostTask::Discard, Some(HostedCopy { group: Some(group), .. })) => {
-                tracing::info!(server, "a copy is not needed any more, and is deleted");
+                tracing::info!(server, "deleting a replica that is no longer needed");
                 self.running.remove(&server);
                 self.volume.work(move |it| it.discard(&name, group)).await?;
                 self.record(&server, None).await?;
             }
             (HostTask::Dissolve, _) if self.is_alone() => {
-                tracing::info!("this pod becomes a server with one copy");
+                tracing::info!("switching to unreplicated mode");
                 self.volume.work(Volume::dissolve).await?;
                 self.stop.cancel();
             }
@@ -145,7 +145,8 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// Whether it has at most the copy of its own server, which is and stays the only voter.
+    /// Whether the host has no replica except, at most, that of its own shard, which must be both
+    /// the only voter and the only desired voter.
     fn is_alone(&self) -> bool {
         self.api.state.borrow().copies.iter().all(|(server, HostedCopy { wish, state, .. })| {
             *server == self.config.name
@@ -156,7 +157,7 @@ impl Host<'_> {
         })
     }
 
-    /// Keeps durably which copy of a server there is, and then says so.
+    /// Persists the shard's entry in `host.json`, then publishes it.
     async fn record(&mut self, server: &str, entry: Option<Entry>) -> Result<(), Refused> {
         let mut entries = self.entries.clone();
         entries.remove(server);
@@ -182,7 +183,7 @@ impl Host<'_> {
             if !self.running.contains_key(&server)
                 && let Err(Refused(problem)) = self.start(&server, entry).await
             {
-                tracing::error!(server, %problem, "a copy cannot be started; trying again");
+                tracing::error!(server, %problem, "cannot start a replica; will retry");
             }
         }
     }
@@ -206,7 +207,7 @@ impl Host<'_> {
         Ok(())
     }
 
-    /// `None` for a name that no server of this cluster can have.
+    /// The replica's initial ports, or `None` if no shard of this cluster can have this name.
     fn ports(&self, server: &str) -> Option<CopyPorts> {
         platform::initial_ports(self.config, server)
     }
@@ -216,7 +217,7 @@ impl Host<'_> {
         let ready = async move || match &roster::waiting(&api.state.borrow(), &hosts.borrow())[..] {
             [] => (StatusCode::OK, "ready\n".to_owned()),
             servers => {
-                let why = format!("the copies of {} are not complete\n", servers.join(", "));
+                let why = format!("the replicas of {} are not in sync\n", servers.join(", "));
                 (StatusCode::SERVICE_UNAVAILABLE, why)
             }
         };
@@ -229,12 +230,12 @@ impl Host<'_> {
             .route("/readyz", get(ready))
             .route("/metrics", get(metrics))
             .fallback(async || {
-                Refused::new(404, "no such path", "this pod hosts copies; see GET /admin/v1/host")
+                Refused::new(404, "no such path", "this host runs replicas; see GET /admin/v1/host")
             })
     }
 }
 
-/// The metrics of each copy that answers, by server.
+/// Fetches the metrics of each reachable replica, by shard.
 async fn scrape(api: &HostApi, address: IpAddr) -> Vec<(String, String)> {
     let (copies, client) = (api.state.borrow().copies.clone(), &HttpClient::new(MAX_SILENCE));
     let texts = copies.into_iter().map(|(server, copy)| async move {

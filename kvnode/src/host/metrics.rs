@@ -1,10 +1,10 @@
-//! Pure. The metrics of all copies on a host as one text, each sample with the label `server`.
+//! Pure. Merges the metrics of a host's replicas, adding a `server` label that names the shard.
 
 use std::collections::BTreeMap;
 
-/// Of texts as this program writes them, by server.
+/// Merges pairs of shard name and OpenMetrics text. Handles only text that ringkv itself writes.
 pub(super) fn merge(texts: &[(String, String)]) -> String {
-    // The lines of a family have to stand together, and what describes it only once.
+    // OpenMetrics requires a family's lines to be contiguous, and its metadata to appear once.
     let mut families: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for (server, text) in texts {
         let mut family = "";

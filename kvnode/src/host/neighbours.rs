@@ -1,5 +1,5 @@
-//! Shell. Where the other hosts are: by the endpoints of their Service, and until the API server
-//! answers by what was known last.
+//! Shell. Discovers the other hosts from the EndpointSlices of their Service. The addresses are
+//! cached on the volume, so that a host can start while the API server is unavailable.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -16,7 +16,7 @@ use shard_api::HostWatch;
 
 const FILE: &str = "neighbours.json";
 
-/// Has all hosts followed. Ends only where no client of the API server can be made.
+/// Keeps `hosts` supplied with the pods' addresses. Returns only if no API client can be created.
 pub(super) async fn follow(
     cluster: &ClusterName,
     dir: PathBuf,
@@ -37,14 +37,14 @@ pub(super) async fn follow(
         let pods = server_pods(&slices.state()).into_iter();
         let found: BTreeMap<String, SocketAddr> =
             pods.map(|(name, pod)| (name, (pod.address, NODE_HTTP_PORT).into())).collect();
-        // There are none before the first list, and while somebody has deleted the Service.
+        // The set is empty before the initial list completes, and if the Service has been deleted.
         if !found.is_empty() && found != known {
             hosts.follow(&found);
             known.clone_from(&found);
             let path = dir.join(FILE);
             let keep = move || replace(&path, &serde_json::to_vec(&found)?);
             if let Ok(Err(error)) = shell::blocking::run(keep).await {
-                tracing::warn!(%error, "the addresses of the other pods are not kept");
+                tracing::warn!(%error, "cannot persist the addresses of the other pods");
             }
         }
     }

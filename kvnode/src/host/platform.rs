@@ -1,5 +1,5 @@
-//! Shell. What differs between a host on Kubernetes and a host of `ringkv local`: how it finds the
-//! other hosts, and how its replicas get their ports.
+//! Shell. The differences between a host on Kubernetes and a host of `ringkv local`: how it
+//! discovers the other hosts, and how its replicas get their ports.
 
 use std::io;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::run_error::RunError;
 const MAX_RESPONSE_TIME: Duration = Duration::from_secs(3);
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
-/// Keeps `hosts` following all hosts of the cluster. Returns only if that is impossible.
+/// Keeps `hosts` supplied with the addresses of all hosts. Returns only on a permanent failure.
 pub(super) async fn discover(config: &Config, mut hosts: HostWatch) -> Result<(), RunError> {
     match &config.addresses.ring_source {
         #[cfg(feature = "kubernetes")]

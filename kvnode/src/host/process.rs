@@ -1,4 +1,4 @@
-//! Shell. The process of one copy on a host: kept running, told its roster, and asked how it is.
+//! Shell. Supervises a replica's process: restarts it, sends it its membership and polls its state.
 
 use std::convert::Infallible;
 use std::ffi::OsString;
@@ -25,12 +25,11 @@ use crate::config::Config;
 
 /// How long a replica may take to respond. A long poll takes about a second.
 pub(super) const MAX_SILENCE: Duration = Duration::from_secs(2);
-/// Before another start: at first, and at most. One that ran for that long begins at the first.
+/// The initial and maximum restart delay. A run that lasts the maximum resets the delay.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(10));
-/// Before the next question to a copy that does not answer.
+/// Delay before polling an unreachable replica again.
 const ASK_AGAIN: Duration = Duration::from_millis(20);
 
-/// Supervises the process of one replica.
 pub(super) struct Process {
     /// The configuration of the host.
     pub(super) config: Config,
@@ -38,12 +37,12 @@ pub(super) struct Process {
     pub(super) group: u64,
     pub(super) api: HostApi,
     pub(super) hosts: watch::Receiver<Hosts>,
-    /// Has it hand over and end. It bounds the time for that itself.
+    /// Tells the replica to transfer leadership and exit. The replica applies its own time limit.
     pub(super) stop: CancellationToken,
 }
 
 impl Process {
-    /// Until it has been stopped. Where this is dropped the process is killed.
+    /// Keeps the process running until `stop` is cancelled. Dropping the future kills the process.
     pub(super) async fn keep(self) {
         let (mut pause, mut ports) = (Duration::ZERO, None);
         while !self.stop.is_cancelled() {
@@ -54,7 +53,7 @@ impl Process {
             let doubled = if began.elapsed() < BACKOFF.1 { pause * 2 } else { Duration::ZERO };
             pause = doubled.clamp(BACKOFF.0, BACKOFF.1);
             if !self.stop.is_cancelled() {
-                tracing::warn!(server = self.server, end, ?pause, "a copy is started again");
+                tracing::warn!(shard = self.server, end, ?pause, "replica is down; restarting it");
                 self.stop.run_until_cancelled(sleep(pause)).await;
             }
         }
@@ -105,25 +104,25 @@ impl Process {
             let name = if shard == host { shard.clone() } else { format!("{shard}@{host}") };
             // The two names together may be too long for a file name.
             let path = logs.join(format!("{name:.240}.log"));
-            // In its own process group, the replica is not hit by Ctrl-C before the router stops.
+            // A separate process group keeps Ctrl-C from stopping the replica before the router.
             command.stderr(File::options().create(true).append(true).open(path)?).process_group(0);
         }
         Ok(command)
     }
 
-    /// Returns only once the process has exited, which a killed one in uninterruptible disk sleep
-    /// has not: a second process must not be started on its store.
+    /// Returns only once the process has exited, so that a second one never starts on its store.
+    /// Even a killed process does not exit while it is in uninterruptible disk sleep.
     async fn run(&self, ports: CopyPorts, hangs: &Notify) -> io::Result<ExitStatus> {
         let mut child = self.command(ports)?.spawn()?;
         let (mut stdin, shard) = (child.stdin.take(), &self.server);
         let mut log = child.stderr.take().map(|pipe| BufReader::new(pipe).lines());
         loop {
             tokio::select! {
-                // Unlike a signal that is not lost on a copy that is just beginning anew.
+                // Stop the replica by closing stdin: a signal could be lost while it re-executes.
                 () = self.stop.cancelled(), if stdin.is_some() => stdin = None,
                 () = hangs.notified() => {
                     let (server, silence) = (&self.server, MAX_UNRESPONSIVE);
-                    tracing::error!(server, ?silence, "a replica does not answer; killing it");
+                    tracing::error!(server, ?silence, "replica is unresponsive; killing it");
                     child.start_kill()?;
                 }
                 line = async { log.as_mut()?.next_line().await.transpose() }, if log.is_some() => {

@@ -1,8 +1,9 @@
-//! Pure. What a host tells a copy of the others, and whether its pod is ready.
+//! Pure. Derives each replica's membership, and the pod's readiness, from the hosts' reports.
 
 use shard_api::{CopyWish, HostState, HostedCopy, Hosts, Roster, Standing};
 
-/// For this copy of a server. Hosts that have fallen silent stay in it: their copies may not have.
+/// Builds the membership to send to the replica `own`. Unreachable hosts stay in it, because their
+/// replicas may still be running.
 pub(super) fn roster(server: &str, own: &HostedCopy, hosts: &Hosts) -> Roster {
     let group = hosts.copies_of(server).filter(|(.., copy)| copy.group == own.group);
     let group = group.filter(|(.., copy)| copy.ports.copy != 0);
@@ -14,8 +15,8 @@ pub(super) fn roster(server: &str, own: &HostedCopy, hosts: &Hosts) -> Roster {
     Roster { version, addresses, wanted, peers, max_bytes_per_second }
 }
 
-/// The servers that wait for their copy on this host. Its pod is ready when there are none, so a
-/// disruption budget counts right without the operator.
+/// The shards that are waiting for their replica on this host to be in sync. The pod is ready when
+/// there are none, so that the PodDisruptionBudget is accurate even without the operator.
 pub(super) fn waiting<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a str> {
     let leaders =
         hosts.leaders(|of, copy| own.copies.get(of).is_some_and(|it| it.group == copy.group));
@@ -30,7 +31,7 @@ pub(super) fn waiting<'a>(own: &'a HostState, hosts: &Hosts) -> Vec<&'a str> {
         let complete = said.followers.iter().filter(|(host, standing)| {
             **standing == Standing::Complete && id(host).is_some_and(|it| said.voters.contains(&it))
         });
-        // With the leader two are three without this one.
+        // The leader and two in-sync followers make a full group, even without this replica.
         complete.clone().count() >= 2 || complete.clone().any(|(host, _)| *host == own.name)
     };
     let missing = own.copies.iter().filter(|(server, copy)| !copy.acts() && !is_served(server));
@@ -44,7 +45,7 @@ mod tests {
 
     use super::*;
 
-    /// A copy of `kv`, which leads where the hosts are given that keep up with it.
+    /// A host with a replica of `kv`. It is the leader if its in-sync followers are given.
     fn host(group: u64, complete: Option<&str>, answers: bool) -> Host {
         let followers = complete.unwrap_or("").chars().map(|it| (it.into(), Standing::Complete));
         let (leads, followers) = (complete.is_some(), followers.collect());
@@ -59,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pod_is_ready_when_no_server_waits_for_it() {
+    fn a_pod_is_ready_when_no_shard_waits_for_it() {
         let copies = host(1, None, true).copies;
         let own = HostState { generation: 0, cluster: ClusterId(1), name: "b".into(), copies };
         for (other, is_ready) in [
@@ -74,12 +75,12 @@ mod tests {
             assert_eq!(waiting(&own, &hosts).is_empty(), is_ready, "{hosts:?}");
             let leader = hosts.0.get_mut("a").unwrap().copies.get_mut("kv").unwrap();
             leader.state.as_mut().unwrap().voters = vec![7];
-            assert_eq!(waiting(&own, &hosts), ["kv"], "copies that do not vote count for nothing");
+            assert_eq!(waiting(&own, &hosts), ["kv"], "only voters count");
         }
     }
 
     #[test]
-    fn a_copy_is_told_of_its_own_group_and_of_all_leaders() {
+    fn the_membership_lists_the_replicas_own_group_and_all_leaders() {
         let all = [host(2, Some(""), true), host(2, None, false), host(1, None, true)];
         let hosts = Hosts(["a", "b", "c"].map(String::from).into_iter().zip(all).collect());
         let told = roster("kv", &hosts.0["a"].copies["kv"], &hosts);

@@ -1,6 +1,6 @@
-//! Shell. The volume of a host. Its own server's copy is in `store`, those of others are in
-//! `copies/SERVER/store`, and `host.json` names them all. Without that file it is the volume of a
-//! server with one copy. Everything here waits for the disk.
+//! Shell. The volume of a host. The replica of the host's own shard is in `store`, the others are
+//! in `copies/SHARD/store`, and `host.json` lists them all. A volume without that file belongs to
+//! an unreplicated shard. The functions here block on disk I/O.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,20 +22,20 @@ use crate::unreplicated;
 const FILE: &str = "host.json";
 const FORMAT: u32 = 1;
 const GUESTS: &str = "copies";
-/// No group has this id.
+/// An ID that no group has, so discarding with it sets data aside instead of deleting it.
 const NO_GROUP: u64 = 0;
 
-/// The copies on a volume, by server.
+/// The replicas on a volume, by shard.
 pub(super) type Entries = BTreeMap<String, Entry>;
 
-/// One replica in the host file.
+/// One replica in `host.json`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// The incarnation of its shard.
     pub incarnation: Incarnation,
-    /// The id of its replica group.
+    /// The ID of its replica group.
     pub group: u64,
-    /// If not, the group is still to be founded in its directory.
+    /// False while the group still has to be bootstrapped from this replica's directory.
     pub is_founded: bool,
 }
 
@@ -47,7 +47,6 @@ struct HostFile {
     copies: Entries,
 }
 
-/// See the module.
 #[derive(Clone)]
 pub(super) struct Volume(Config);
 
@@ -56,7 +55,7 @@ impl Volume {
         Self(config.clone())
     }
 
-    /// Does this on another thread.
+    /// Runs the closure on the blocking thread pool, and maps any failure to HTTP status 507.
     pub(super) async fn work<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Self) -> Result<T, RunError> + Send + 'static,
@@ -66,12 +65,12 @@ impl Volume {
         done.map_err(|it| failed(it.to_string()))?.map_err(|it| failed(it.to_string()))
     }
 
-    /// `None` where it is not a host's.
+    /// Reads `host.json`. Returns `None` if the volume belongs to an unreplicated shard.
     pub(super) fn load(&self) -> Result<Option<Entries>, RunError> {
         let (Config { cluster, name, .. }, path) = (&self.0, self.file());
         let Some(json) = if_there(fs::read(&path)).map_err(at(&path))? else { return Ok(None) };
         let foreign = match serde_json::from_slice(&json).ok().filter(|_| ring::is_whole(&json)) {
-            None => return Err(OpenError::damaged(path, "it is not as it was written").into()),
+            None => return Err(OpenError::damaged(path, "bad syntax or checksum").into()),
             Some(HostFile { format: found, .. }) if found != FORMAT => {
                 return Err(OpenError::Newer { path, found, supported: FORMAT }.into());
             }
@@ -94,20 +93,20 @@ impl Volume {
         json.and_then(|json| replace(&path, ring::seal(&json).as_bytes())).map_err(at(&path))
     }
 
-    /// Stores the host file again if it has disappeared.
+    /// Writes `host.json` again if it has disappeared.
     pub(super) fn restore(&self, copies: &Entries) -> Result<(), RunError> {
         if self.file().exists() { Ok(()) } else { create_host_file(&self.0, copies) }
     }
 
-    /// Makes it the volume of a server with one copy.
+    /// Deletes `host.json`, which makes this the volume of an unreplicated shard.
     pub(super) fn dissolve(&self) -> Result<(), RunError> {
-        // This fails, as it should, if data was set aside there.
+        // This fails, as intended, if data has been set aside in the directory.
         let _ = fs::remove_dir(self.0.data_dir.join(GUESTS));
         let synced = |()| fs::File::open(&self.0.data_dir)?.sync_all();
         fs::remove_file(self.file()).and_then(synced).map_err(at(&self.file()))
     }
 
-    /// Refuses where two more stores of the size of its own do not fit.
+    /// Fails unless there is space for two more stores of the size of the host's own store.
     pub(super) fn check_room(&self) -> Result<(), RunError> {
         let dir = self.0.data_dir.join(STORE_DIR);
         let space = rustix::fs::statvfs(&dir).map_err(|it| at(&dir)(it.into()))?;
@@ -116,12 +115,12 @@ impl Volume {
         match (2 * n_bytes(&dir)) >> 20 {
             needed if needed <= free => Ok(()),
             needed => Err(RunError::Refused(anyhow::anyhow!(
-                "two more copies need about {needed} MiB, and {free} are free; {remedy}"
+                "two more replicas need about {needed} MiB, but only {free} MiB are free; {remedy}"
             ))),
         }
     }
 
-    /// Makes the store of a new server.
+    /// Creates the store of a new shard, and returns its incarnation.
     pub(super) fn create(&self, server: &str) -> Result<Incarnation, RunError> {
         Ok(unreplicated::open(&self.config(server))?.identity.server.incarnation)
     }
@@ -130,10 +129,10 @@ impl Volume {
         found_group(&self.config(server), Seat { group, host: self.0.name.clone() })
     }
 
-    /// Deletes the copy of this group, and sets any other data in its place aside.
+    /// Deletes the shard's replica if it belongs to `group`. Any other data is set aside instead.
     pub(super) fn discard(&self, server: &str, group: u64) -> Result<(), RunError> {
         if let Some(aside) = discard_copy(&self.config(server), group)? {
-            tracing::warn!(server, path = %aside.display(), "data of no group is set aside");
+            tracing::warn!(server, path = %aside.display(), "set aside unexpected data");
         } else if server != self.0.name {
             // An empty directory does no harm.
             let _ = fs::remove_dir(replica_dir(&self.0, server));
@@ -141,8 +140,8 @@ impl Volume {
         Ok(())
     }
 
-    /// Clears the place of an only copy. On a new volume that is the store which the pod made
-    /// before it was told that its server lives on elsewhere.
+    /// Moves the unreplicated store out of the way, and deletes it if it owns no ranges. On a new
+    /// volume, the host creates such a store before it finds that its shard exists elsewhere.
     pub(super) fn vacate(&self) -> Result<(), RunError> {
         if !unreplicated::open(&self.0)?.decisions.owned().is_empty() {
             return self.discard(&self.0.name, NO_GROUP);
@@ -164,7 +163,7 @@ impl Volume {
 /// host must not be running.
 ///
 /// # Errors
-/// The directory cannot be written.
+/// Fails if the directory cannot be written.
 pub fn create_host_file(
     config: &Config,
     replicas: &BTreeMap<String, Entry>,
@@ -183,7 +182,7 @@ fn at(path: &Path) -> impl Fn(io::Error) -> RunError {
     move |error| OpenError::from_io(path, error).into()
 }
 
-/// Of all files below; they may come and go meanwhile.
+/// The total size of the files under `dir`. Files that disappear during the walk are skipped.
 fn n_bytes(dir: &Path) -> u64 {
     let of = |entry: fs::DirEntry| match entry.metadata() {
         Ok(found) if found.is_dir() => n_bytes(&entry.path()),
@@ -201,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn format_1_is_read_by_its_own_host_alone() {
+    fn a_format_1_host_file_is_accepted_only_by_its_own_host() {
         let dir = tempfile::tempdir().unwrap();
         let own = volume(dir.path(), "demo-0", 1);
         assert_eq!(own.load().unwrap(), None);
@@ -215,11 +214,11 @@ mod tests {
         own.store(&[("demo-2".into(), entry)].into()).unwrap();
         let written = fs::read_to_string(own.file()).unwrap();
         fs::write(own.file(), written.replace("true", "false")).unwrap();
-        assert!(refusal("demo-0", 1).contains("not as it was written"));
+        assert!(refusal("demo-0", 1).contains("bad syntax or checksum"));
     }
 
     #[test]
-    fn a_volume_without_room_for_three_shares_says_so() {
+    fn the_space_check_fails_if_three_replicas_do_not_fit() {
         let dir = tempfile::tempdir().unwrap();
         let own = volume(dir.path(), "demo-0", 1);
         own.create("demo-0").unwrap();
@@ -230,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_a_store_that_never_owned_a_key() {
+    fn vacating_deletes_a_store_that_owns_no_ranges() {
         let dir = tempfile::tempdir().unwrap();
         let own = volume(dir.path(), "demo-0", 1);
         own.create("demo-0").unwrap();

@@ -1,4 +1,4 @@
-//! Pure. How the copies of a cluster stand, and which pods it can do without.
+//! Pure. The observed state of a cluster's replicas, which determines which pods can be disrupted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,36 +6,35 @@ pub(crate) use placement::GroupFacts;
 
 use super::VolumeDecision;
 
-/// See the module.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct CopyFacts {
-    /// Whether any server has several copies, or is to have them.
+    /// Whether any shard is replicated, or should be.
     pub(crate) are_in_use: bool,
-    /// By server.
+    /// The replica groups, by shard.
     pub(crate) groups: BTreeMap<String, GroupFacts>,
-    /// The pods that answer, and how many copies each one has.
+    /// The reachable pods, each with its number of replicas.
     pub(crate) answering: BTreeMap<String, usize>,
-    /// Pods that were restarted for a free machine or zone, with that. They did not go there.
+    /// Pods that were restarted to move them to a free node or zone (the value), but did not move.
     pub(crate) moved: BTreeSet<(String, String)>,
-    /// What becomes of the volumes that are unreachable or in the wrong place, by pod.
+    /// The decision for each volume that is unreachable or misplaced, by pod.
     pub(crate) volumes: BTreeMap<String, VolumeDecision>,
-    /// What pods cannot do with their volumes, with the remedy.
+    /// Storage errors with which pods have rejected commands, including their remedies.
     pub(crate) refusals: Vec<String>,
 }
 
 impl CopyFacts {
-    /// Whether each group that is not new has as many complete copies as are asked for.
+    /// Whether every group, except new ones, has all its desired replicas and voters in sync.
     pub(crate) fn are_complete(&self) -> bool {
         let mut groups = self.groups.values().filter(|group| !group.is_new);
         groups.all(|group| group.copies.complete >= group.copies.wanted.max(group.n_voters))
     }
 
-    /// Whether, besides, nothing is left to do.
+    /// Whether every group is in sync on its desired hosts, with no change pending.
     pub(crate) fn are_settled(&self) -> bool {
         self.groups.values().all(|group| group.copies.settled)
     }
 
-    /// The groups that have a copy in this pod, or are to have one.
+    /// The groups that have a replica on this pod, or are adding one.
     pub(crate) fn of_pod<'a>(&'a self, pod: &'a str) -> impl Iterator<Item = &'a GroupFacts> {
         self.groups.values().filter(move |group| group.copies.hosts.contains_key(pod))
     }

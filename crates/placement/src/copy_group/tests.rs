@@ -1,4 +1,4 @@
-//! Hosts are letters, and so are the ids of their copies.
+//! Hosts are named by single letters, which also serve as the IDs of their replicas.
 
 use super::CopyStep::{Add, Dissolve, Remove};
 use super::*;
@@ -23,7 +23,7 @@ fn plan(group: &mut CopyGroup, hosts: &str, copies: usize, seconds: u64) -> Opti
     group.plan(policy(&names(hosts), copies), Duration::from_secs(seconds))
 }
 
-/// These answer and keep up with the first of them, and know who votes.
+/// Reports these replicas as reachable and in sync, with these voters. The first is the leader.
 fn say(group: &mut CopyGroup, answering: &str, voters: &str) {
     group.copies.values_mut().for_each(|known| known.said = None);
     for (place, host) in answering.chars().enumerate() {
@@ -46,23 +46,23 @@ fn said<'a>(group: &'a mut CopyGroup, host: &str) -> &'a mut CopyState {
 }
 
 #[test]
-fn copies_are_on_the_own_host_and_the_next_ones() {
+fn replicas_are_placed_on_the_shards_own_host_and_the_following_ones() {
     for (server, present, hosts, copies, expected) in [
         ("a", "a", "abcde", 3, "abc"),
         ("d", "d", "abcde", 3, "dea"),
         ("d", "ade", "abcde", 1, "d"),
-        // It leaves.
+        // The shard is being removed.
         ("d", "ade", "abc", 3, "dae"),
         ("d", "d", "abc", 3, "dab"),
     ] {
         let mut group = CopyGroup::new(server, names(present));
-        assert_eq!(plan(&mut group, hosts, copies, 0), None, "nobody leads");
+        assert_eq!(plan(&mut group, hosts, copies, 0), None, "there is no leader");
         assert_eq!(group.roster().wanted, names(expected));
     }
 }
 
 #[test]
-fn a_copy_goes_only_when_all_that_stay_know_that_it_does_not_vote() {
+fn a_replica_is_removed_only_after_all_others_report_the_new_voters() {
     let mut group = CopyGroup::new("b", names("abc"));
     say(&mut group, "bac", "abc");
     assert_eq!(plan(&mut group, "abcd", 3, 0), Some(Add("d".into())));
@@ -84,11 +84,11 @@ fn a_copy_goes_only_when_all_that_stay_know_that_it_does_not_vote() {
 }
 
 #[test]
-fn a_host_that_stays_away_is_replaced_and_tried_again_later() {
+fn an_unreachable_host_is_replaced_and_retried_later() {
     let mut group = CopyGroup::new("a", names("abc"));
     say(&mut group, "ac", "abc");
     assert_eq!(plan(&mut group, "abcd", 3, 0), None);
-    assert_eq!(group.reasons(), ["the copy of a on b does not answer; its log may say why"]);
+    assert_eq!(group.reasons(), ["the replica of a on b is unreachable; check its log"]);
     assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER - 1), None);
     assert_eq!(plan(&mut group, "abc", 3, REPLACE_AFTER), None, "there is no other host");
     assert_eq!(plan(&mut group, "abcd", 3, REPLACE_AFTER), Some(Add("d".into())));
@@ -102,7 +102,7 @@ fn a_host_that_stays_away_is_replaced_and_tried_again_later() {
 }
 
 #[test]
-fn a_copy_that_is_filled_or_differs_is_not_replaced() {
+fn a_replica_that_is_catching_up_or_has_diverged_is_not_replaced() {
     for standing in [Standing::Filling { percent: 1 }, Standing::Different] {
         let mut group = CopyGroup::new("a", names("abc"));
         say(&mut group, "abc", "abc");
@@ -113,7 +113,7 @@ fn a_copy_that_is_filled_or_differs_is_not_replaced() {
 }
 
 #[test]
-fn a_group_is_dissolved_when_only_the_own_copy_is_left() {
+fn a_group_is_dissolved_when_only_the_replica_on_its_own_host_remains() {
     let mut group = CopyGroup::new("a", names("a"));
     plan(&mut group, "abc", 1, 0);
     say(&mut group, "a", "abc");
@@ -123,7 +123,7 @@ fn a_group_is_dissolved_when_only_the_own_copy_is_left() {
 }
 
 #[test]
-fn nothing_is_given_up_while_a_copy_may_have_data() {
+fn a_shard_is_not_reported_empty_while_a_replica_may_have_data() {
     let mut group = CopyGroup::new("a", names("abc"));
     say(&mut group, "abc", "abc");
     group.learn("a", None);
@@ -138,7 +138,7 @@ fn nothing_is_given_up_while_a_copy_may_have_data() {
 }
 
 #[test]
-fn copies_keep_apart_within_their_reach() {
+fn replicas_are_spread_over_the_nodes_and_zones_of_nearby_hosts() {
     let hosts = names("abcdefg");
     for (machines, zones, expected) in [
         ("1123456", "xxxxxxx", "acd"),
@@ -156,7 +156,7 @@ fn copies_keep_apart_within_their_reach() {
 }
 
 #[test]
-fn a_new_planner_outranks_the_one_before() {
+fn a_new_planner_supersedes_a_conflicting_membership() {
     let mut group = CopyGroup::new("a", names("abc"));
     plan(&mut group, "abc", 3, 0);
     let seen = [(1, "abc"), (1, "abd"), (7, "abc"), (7, "abd")].map(|(version, wanted)| {
@@ -167,7 +167,7 @@ fn a_new_planner_outranks_the_one_before() {
 }
 
 #[test]
-fn a_new_planner_keeps_a_roster_that_is_right() {
+fn a_new_planner_adopts_a_correct_membership() {
     let mut group = CopyGroup::new("a", names("abc"));
     group.outrank(7, &names("abc"));
     plan(&mut group, "abc", 3, 0);
@@ -177,7 +177,7 @@ fn a_new_planner_keeps_a_roster_that_is_right() {
 }
 
 #[test]
-fn a_substitute_never_joins_another_replica_on_its_machine() {
+fn a_substitute_never_shares_a_node_with_another_replica() {
     let hosts = names("abcd");
     for (machines, expected) in [("1234", "abd"), ("1231", "abc")] {
         let sites = names(machines).into_iter().map(|it| Site { machine: Some(it), zone: None });

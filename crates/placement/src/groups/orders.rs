@@ -9,11 +9,12 @@ use super::{Group, Groups};
 use crate::copy_group::CopyStep;
 use crate::view::View;
 
-/// For the copies of one server, by host.
+/// The operations on one shard's replicas, each with the host that should execute it.
 type Tasks = Vec<(String, HostTask)>;
 
 impl Groups {
-    /// What is due. `draw` gives the id of a new group, as a rule a higher one than any before.
+    /// Plans the commands to send now. `accepted` lists the losses that a user has accepted. The
+    /// closure generates the ID of a new group, which is raised above the shard's reported IDs.
     pub fn orders(
         &mut self,
         view: &View<'_>,
@@ -41,6 +42,7 @@ impl Groups {
                 }
                 None if self.is_contested(view, &server) => continue,
                 None if self.may_found(view, &server) => tasks.push((server.clone(), found())),
+                // An empty host must return to unreplicated mode to create its own shard.
                 None if view.desired.replication_factor == 1
                     && self.n_copies_on(&server) == Some(0) =>
                 {
@@ -57,8 +59,9 @@ impl Groups {
         orders
     }
 
-    /// Whether an only copy may be a backup, beside a majority that is about to elect its leader.
-    /// Of a group that was dissolved, one copy at most believes that it still votes.
+    /// Whether the shard's unreplicated store may be a restored backup, while a quorum of its group
+    /// is about to elect a leader. A dissolved group leaves at most one replica that still
+    /// considers itself a voter. Unreachable hosts together count as one possible voter.
     fn is_contested(&self, view: &View<'_>, server: &str) -> bool {
         let Some(only) = self.only_copy(server) else { return false };
         let may_vote = |copy: &HostedCopy| {
@@ -69,7 +72,7 @@ impl Groups {
         n_voters + usize::from(!self.all_answer(view.infrastructure)) >= 2
     }
 
-    /// Whether a server without a group is to get one.
+    /// Whether to bootstrap a group for a shard that has none.
     fn may_found(&self, view: &View<'_>, server: &str) -> bool {
         let Some(own) = self.hosts.answering(server) else { return false };
         let is_due = view.desired.replication_factor > 1
@@ -77,17 +80,19 @@ impl Groups {
         is_due
             && match own.copies.get(server) {
                 Some(copy) if copy.group.is_some() => false,
-                // Routers of an older release would not find it any more.
+                // Routers of an older release cannot find a replicated shard, so wait for the
+                // upgrade to finish, unless another shard is replicated already.
                 Some(only) if self.lists(server, only.incarnation) => {
                     !view.infrastructure.has_mixed_releases
                         || self.by_server.keys().any(|it| view.is_listed(it))
                 }
-                // Else its group may be on pods that are silent.
+                // The group would start empty, but the shard's data may be on an unreachable host.
                 _ => self.is_unlisted(server) || self.all_answer(view.infrastructure),
             }
     }
 
-    /// Whether a group holds no key, and will never get one.
+    /// Whether a group can be deleted because it holds no keys and will never receive any: it has
+    /// lost all its data, it has lost its quorum while owning nothing, or its shard was removed.
     fn is_over(&self, view: &View<'_>, server: &str, group: &Group) -> bool {
         let is_leaderless = group.copies.leader().is_none();
         let own = self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
@@ -105,7 +110,7 @@ impl Groups {
         is_lost || has_left
     }
 
-    /// Takes a group a step towards where its copies shall be.
+    /// Plans the operations that move a group one step towards its desired hosts.
     fn tend(&self, view: &View<'_>, server: &str, group: &mut Group) -> Tasks {
         let mut tasks = Tasks::new();
         let is_own = |host: &str| {
@@ -113,7 +118,7 @@ impl Groups {
             Some(copy.group == Some(group.id))
         };
         let policy = self.policy(view.desired);
-        // The only copy that is left would go with its volume.
+        // Shrinking to the shard's own host would leave the only replica on a terminating volume.
         let is_unsafe =
             policy.copies == 1 && view.infrastructure.terminating_volumes.contains(server);
         match if is_unsafe { None } else { group.copies.plan(policy, self.now) } {
@@ -128,14 +133,16 @@ impl Groups {
         }
         let own = || self.hosts.copies_of(server).filter(|(.., it)| it.group == Some(group.id));
         let with_data = own().filter(|(.., it)| it.state.as_ref().is_some_and(|it| it.has_data));
-        // Until a ring document tells, a single copy may be the one that is outdated.
+        // The group displaces an unreplicated store on the shard's own host. But without a ring
+        // document, a lone leaderless replica may be the outdated one of the two.
         let prevails =
             self.listed.is_some() || group.copies.leader().is_some() || with_data.count() > 1;
         if prevails && self.only_copy(server).is_some() {
             tasks.push((server.to_owned(), HostTask::Discard));
         }
         let Roster { version, wanted, .. } = group.copies.roster();
-        // Also without a leader: after a power cut the others wait to hear of a lost volume.
+        // Add replicas even without a leader: after a power loss, the others wait for a missing
+        // voter until a new replica on its host proves that it is gone.
         for host in &wanted {
             group.copies.added(host);
             if is_own(host).is_none() && self.only_copy(host).is_none() {
@@ -149,7 +156,7 @@ impl Groups {
         tasks
     }
 
-    /// Copies of former groups go once the keys of their server are known to be elsewhere.
+    /// Discards the replicas of former groups once they cannot hold the shard's only data.
     fn leftovers(&self, server: &str) -> Tasks {
         let group = self.by_server.get(server);
         let acting = match group {

@@ -1,4 +1,4 @@
-//! Hosts and shards go by their numbers. The ring lists server N with the incarnation N.
+//! Hosts and shards are identified by number. The ring document lists shard N with incarnation N.
 
 use rebalance::{ClusterState, ServerRole, ServerStatus, Status};
 use ring::Placement;
@@ -21,7 +21,7 @@ fn server(number: i32) -> String {
     format!("demo-{number}")
 }
 
-/// Three pods that answer and hold nothing, of a cluster that asks for three copies.
+/// Three reachable, empty hosts in a cluster with replication factor 3.
 fn empty() -> World {
     let shards: Vec<String> = (0..3).map(server).collect();
     let incarnations = [0, 1, 2].map(|number| Incarnation(number).to_string());
@@ -50,7 +50,7 @@ fn empty() -> World {
     }
 }
 
-/// Each has a copy of each server, in group 5, and leads its own.
+/// Each host has a replica of every shard, in group 5, and leads its own shard.
 fn complete() -> World {
     let mut world = empty();
     for (host, of) in (0..9).map(|number| (number / 3, number % 3)) {
@@ -82,13 +82,13 @@ impl World {
         self.host(host).copies.insert(server(of), copy);
     }
 
-    /// The pod comes back with an empty volume, and makes a new server there.
+    /// Restarts the host with an empty volume, on which it creates a new unreplicated shard.
     fn lose_volume(&mut self, host: i32) {
         self.host(host).copies.clear();
         self.hold(host, host, 99, None);
     }
 
-    /// The orders for the copies of a server but wishes, as `HOST TASK`.
+    /// The commands for one shard, except membership updates, formatted as `HOST OPERATION`.
     fn orders(&mut self, of: i32) -> Vec<String> {
         let (desired, infrastructure, ring) = (&self.desired, &self.infrastructure, &self.ring);
         let document = self.document.as_ref();
@@ -116,7 +116,7 @@ impl World {
 const NONE: [&str; 0] = [];
 
 #[test]
-fn one_copy_becomes_a_group_when_all_routers_would_find_it() {
+fn a_shard_is_replicated_only_once_all_routers_can_find_its_leader() {
     let mut world = empty();
     (0..3).for_each(|it| world.hold(it, it, it.unsigned_abs().into(), None));
     world.infrastructure.has_mixed_releases = true;
@@ -126,7 +126,7 @@ fn one_copy_becomes_a_group_when_all_routers_would_find_it() {
     assert_eq!(world.orders(0), ["0 Found(1)"]);
     world.hold(0, 0, 0, Some(1));
     world.hold(2, 2, 2, Some(1));
-    assert_eq!(world.orders(0), ["2 Join(1)"], "pod 1 is no host yet");
+    assert_eq!(world.orders(0), ["2 Join(1)"], "host 1 still runs an unreplicated shard");
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn an_empty_volume_never_wins() {
         world.lose_volume(0);
         let all = world.hosts.clone();
         world.hosts.0.retain(|name, _| name == "demo-0");
-        assert_eq!((world.orders(0), world.address(0)), (vec![], None), "the others are silent");
+        assert_eq!((world.orders(0), world.address(0)), (vec![], None), "two hosts are down");
         world.hosts = all;
         assert_eq!(world.orders(0), ["0 Discard"]);
         world.host(0).copies.clear();
@@ -148,7 +148,7 @@ fn an_empty_volume_never_wins() {
 }
 
 #[test]
-fn a_restored_cluster_sets_no_server_aside_for_a_single_copy_unless_a_person_says_so() {
+fn a_restored_cluster_prefers_a_lone_replica_only_after_the_loss_is_accepted() {
     let mut world = empty();
     world.document = None;
     world.hold(0, 0, 7, None);
@@ -167,7 +167,7 @@ fn a_restored_cluster_sets_no_server_aside_for_a_single_copy_unless_a_person_say
 }
 
 #[test]
-fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
+fn the_survivor_is_bootstrapped_only_if_this_exact_loss_is_accepted() {
     let mut world = complete();
     (world.host(0).answers, world.host(1).answers) = (false, false);
     assert_eq!(world.orders(0), NONE);
@@ -176,7 +176,7 @@ fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
     world.accepted.push(Server { name: server(0), incarnation });
     assert_eq!(world.orders(0), ["2 Found(6)"]);
     world.state(2, 0).term += 1;
-    assert_eq!(world.orders(0), NONE, "the group has had a majority since");
+    assert_eq!(world.orders(0), NONE, "the group has had a quorum since");
 
     world.hold(2, 0, 0, Some(6));
     world.host(0).answers = true;
@@ -186,7 +186,7 @@ fn the_last_copy_goes_on_when_this_very_loss_is_accepted() {
 }
 
 #[test]
-fn a_server_that_is_lost_everywhere_begins_anew_and_yields_to_its_data() {
+fn a_shard_that_lost_all_replicas_is_recreated_until_its_data_returns() {
     let mut world = complete();
     world.state(0, 0).leads = false;
     (0..3).for_each(|host| world.state(host, 0).has_data = false);
@@ -207,7 +207,7 @@ fn a_server_that_is_lost_everywhere_begins_anew_and_yields_to_its_data() {
 }
 
 #[test]
-fn the_copies_of_a_server_go_once_it_has_retired() {
+fn the_replicas_of_a_retired_shard_are_discarded() {
     let mut world = complete();
     let (name, role) = (server(3), ServerRole::Leaving);
     world.ring.servers.push(ServerStatus { name, role, ..ServerStatus::default() });
@@ -226,7 +226,7 @@ fn only_a_group_that_may_hold_data_counts_as_replication() {
     let mut world = empty();
     world.hold(1, 0, 99, Some(5));
     world.orders(0);
-    assert!(!world.groups.are_replicated(), "it is left over on a volume that was kept");
+    assert!(!world.groups.are_replicated(), "it is a remnant on a retained volume");
 }
 
 #[test]
@@ -241,15 +241,15 @@ fn no_group_shrinks_to_a_volume_that_is_being_deleted() {
 }
 
 #[test]
-fn a_backup_from_before_the_copies_has_no_majority_deleted() {
+fn restoring_an_unreplicated_backup_does_not_delete_a_quorum() {
     let mut world = complete();
     world.hold(0, 0, 0, None);
     assert_eq!(world.orders(0), NONE, "the others have no leader yet");
     world.state(2, 0).voters = vec![0];
     world.host(2).answers = false;
-    assert_eq!(world.orders(0), NONE, "a silent pod may have the second voter");
+    assert_eq!(world.orders(0), NONE, "an unreachable host may have the second voter");
     world.host(2).answers = true;
-    assert_eq!(world.orders(0), ["0 Found(6)", "1 Discard", "2 Discard"], "it was dissolved");
+    assert_eq!(world.orders(0), ["0 Found(6)", "1 Discard", "2 Discard"], "it is dissolved");
 }
 
 #[test]
