@@ -293,7 +293,7 @@ impl Group {
     }
 
     /// If only one replica survives, returns its host and the ID with which a user accepts the
-    /// loss. The ID combines the group ID and the term, so an acceptance never applies to a later loss.
+    /// loss. The ID combines the group ID and the term, so it never applies to a later loss.
     fn loss(&self, server: &str, hosts: &Hosts) -> Option<(String, Incarnation)> {
         let last = self.copies.last_copy().filter(|last| last.has_data)?;
         let term = hosts.answering(&last.host)?.copies.get(server)?.state.as_ref()?.term;
