@@ -1,4 +1,4 @@
-//! Pure. What stands in the place of whatever a build leaves out: it says how to get it.
+//! Pure. Placeholders for features that this build omits. They explain how to get a full build.
 
 use std::ffi::OsString;
 #[cfg(not(feature = "kubernetes"))]
@@ -8,10 +8,10 @@ use clap::Args;
 
 use crate::failure::Failure;
 
-const REMEDY: &str = "this build leaves that out, so that it is made quickly; \
-    `cargo install --locked --profile dist --path cli` brings everything";
+const REMEDY: &str = "this build omits that feature; for a full build, run \
+    `cargo install --locked --profile dist --path cli`";
 
-/// Not in this build; it says how to get it
+/// Not included in this build
 #[derive(Debug, Args)]
 #[command(disable_help_flag = true)]
 pub(crate) struct AbsentArgs {
@@ -30,7 +30,7 @@ pub(crate) fn run<A>(_: A) -> Result<(), Failure> {
     Err(Failure::usage(REMEDY))
 }
 
-/// The name of a KvCluster, of which there is none here.
+/// An uninhabited stand-in for the name of a KvCluster. Parsing one always fails.
 #[cfg(not(feature = "kubernetes"))]
 #[derive(Clone, Debug)]
 pub(crate) enum ClusterName {}

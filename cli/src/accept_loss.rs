@@ -14,15 +14,15 @@ use crate::failure::Failure;
 use crate::figures;
 use crate::options::ClusterOptions;
 
-/// Continue after a shard has lost two of its three replicas, or all of its data
+/// Recover a shard that has lost two of its three replicas, or all of its data
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct AcceptLossArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Shard whose replicas or volume are lost for good
+    /// Shard whose replicas or volume are permanently lost
     server: String,
-    /// Do it; without this it only tells what that may cost
+    /// Accept the loss; without this flag, only show what could be lost
     #[arg(long)]
     yes: bool,
 }
@@ -32,7 +32,7 @@ Examples:
   ringkv accept-loss kv-1
   ringkv accept-loss kv-1 --yes
 
-Over HTTP:
+HTTP API:
   curl -X POST localhost:5000/accept-lost-copies -d '{\"name\": \"kv-1\", \"host\": \"kv-2\"}'";
 
 pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
@@ -46,7 +46,7 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
         }
         let confirm = |cost: String| {
             Console::print(&cost);
-            let refusal = || Failure::usage("nothing was changed; add --yes to accept this");
+            let refusal = || Failure::usage("nothing was changed; add --yes to accept the loss");
             args.yes.then_some(()).ok_or_else(refusal)
         };
         let last = shard.and_then(|shard| shard.copies?.last).filter(|last| last.has_data);
@@ -62,16 +62,14 @@ pub(crate) fn run(args: &AcceptLossArgs) -> Result<(), Failure> {
                 "{name} has no loss to accept; see `ringkv status`"
             )));
         };
-        Console::print(&format!(
-            "the loss is accepted; `ringkv status` shows how {name} recovers\n"
-        ));
+        Console::print(&format!("loss accepted; `ringkv status` shows the recovery of {name}\n"));
         Ok(())
     })
 }
 
 fn cost_of_volume(lost: &Lost) -> String {
     format!(
-        "All data of {} is missing, which is {} of the keys. Are its disks mounted?\n\
+        "All data of {} is missing ({} of the keys). Are its disks mounted?\n\
          If you continue, these keys are lost, and its old volumes cannot be used again.\n",
         lost.server.name,
         figures::percent(lost.share)
@@ -84,13 +82,14 @@ fn cost(server: &str, last: &LastCopy, now_ms: u64) -> String {
             let ago = figures::duration(Duration::from_millis(now_ms.saturating_sub(since)));
             format!("It lost its leader {ago} ago")
         }
-        None => "Its log file says when it last had a leader".to_owned(),
+        None => "Its log shows when it last had a leader".to_owned(),
     };
     format!(
-        "The last copy of {server} is on {}. {heard}.\n\
-         Acknowledged writes that only the other two had are lost: all since then, and those that \
-         it\nlagged behind. Deleted keys may come back, and keys that were moving may be missing.\n\
-         Nothing is lost if you can bring another copy back instead.\n",
+        "The surviving replica of {server} is on {}. {heard}.\n\
+         If you continue, acknowledged writes that reached only the other two replicas are lost:\n\
+         all writes since then, and any that this replica had not yet received.\n\
+         Deleted keys may reappear, and keys that were being moved may be missing.\n\
+         Nothing is lost if you can restore one of the other replicas instead.\n",
         last.host
     )
 }

@@ -1,4 +1,4 @@
-//! Shell. Shows a change of the ring while it runs: bars on a terminal, lines elsewhere.
+//! Shell. Console output. Shows rebalance progress as bars on a terminal, or as lines otherwise.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -13,14 +13,14 @@ use shell::clock::{Clock, SystemClock};
 use crate::cluster_api::to_json;
 use crate::progress::Tracker;
 
-/// Pairs of servers that get a bar of their own; the bar of the whole change counts all.
+/// Maximum number of source-target pairs with their own bar. The overall bar counts all pairs.
 const MAX_PAIRS: usize = 16;
-/// What is cut off on a narrow terminal is what matters least.
+/// The message comes last, so that a narrow terminal truncates the least important part.
 const TEMPLATE: &str = "{prefix:16} [{bar:8}] {wide_msg}";
-/// The least time between two lines about the same change.
+/// Minimum time between two progress lines.
 const LINE_EVERY: Duration = Duration::from_secs(1);
 
-/// Standard error, shared by bars, messages and logs so that none garbles another.
+/// Standard error, shared by progress bars, messages and logs so that they do not interleave.
 #[derive(Clone, Debug)]
 pub(crate) struct Console {
     bars: MultiProgress,
@@ -35,22 +35,21 @@ impl Console {
         Self { bars: MultiProgress::with_draw_target(target), terminal }
     }
 
-    /// Whether a person is looking.
     pub(crate) const fn is_terminal(&self) -> bool {
         self.terminal
     }
 
-    /// A bar below the others, of that template.
+    /// Adds a progress bar below the existing ones.
     pub(crate) fn bar(&self, template: &str) -> ProgressBar {
         self.bars.add(new_bar(template))
     }
 
-    /// Writes to standard output. A reader that has seen enough, as `head`, is no failure.
+    /// Writes to standard output. Ignores errors, such as a pipe that `head` has closed.
     pub(crate) fn print(text: &str) {
         let _ = io::stdout().lock().write_all(text.as_bytes());
     }
 
-    /// Writes a document to standard output, as JSON or in words.
+    /// Writes a document to standard output, as JSON or as text.
     pub(crate) fn answer<T: Serialize>(
         as_json: bool,
         document: &T,
@@ -59,7 +58,7 @@ impl Console {
         Self::print(&if as_json { to_json(document) + "\n" } else { text(document) });
     }
 
-    /// Writes one line. That nobody reads it any more is no reason to stop.
+    /// Writes one line to standard error, ignoring write errors.
     pub(crate) fn say(&self, line: &str) {
         self.bars.suspend(|| {
             let _ = writeln!(io::stderr(), "{line}");
@@ -67,7 +66,7 @@ impl Console {
     }
 }
 
-/// A whole log line at a time, above the bars.
+/// Writes log lines above the progress bars.
 impl Write for Console {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bars.suspend(|| io::stderr().write_all(bytes))?;
@@ -79,20 +78,20 @@ impl Write for Console {
     }
 }
 
-/// Shows one change after the other.
+/// Displays the progress of successive rebalances.
 #[derive(Debug)]
 pub(crate) struct ProgressView {
     console: Console,
     clock: SystemClock,
     change: Option<Shown>,
-    /// The epoch of the latest finished change; `None` before the first look.
+    /// The epoch of the last finished rebalance, or `None` before the first poll.
     last_epoch: Option<u64>,
 }
 
 #[derive(Debug)]
 struct Shown {
     tracker: Tracker,
-    /// By what they are about; that of the whole change by nothing.
+    /// Bars by title. The key of the overall bar is the empty string.
     bars: BTreeMap<String, ProgressBar>,
     last_line: Option<(Duration, String)>,
 }
@@ -107,7 +106,7 @@ impl ProgressView {
         self.console.say(line);
     }
 
-    /// Takes in the newest status; says so when a change has come to its end.
+    /// Updates the display from the latest status, and prints a summary when a rebalance finishes.
     pub(crate) fn show(&mut self, status: &Status) {
         let now = self.clock.monotonic();
         let Some(rebalance) = &status.rebalance else { return self.finish(now, status) };
@@ -124,7 +123,7 @@ impl ProgressView {
         }
     }
 
-    /// Sums up the change that has come to its end, even if it was too short to be seen.
+    /// Prints the summary of a finished rebalance, even if it started and ended between two polls.
     fn finish(&mut self, now: Duration, status: &Status) {
         let last = status.last_rebalance.as_ref();
         let epoch = last.map_or(0, |last| last.epoch);
@@ -159,7 +158,7 @@ fn draw(bars: &MultiProgress, shown: &mut Shown) {
     }
 }
 
-/// Once it is dropped, nothing is left of it.
+/// Creates a bar that clears itself from the terminal when it is dropped.
 fn new_bar(template: &str) -> ProgressBar {
     let style =
         ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
@@ -170,7 +169,7 @@ fn new_bar(template: &str) -> ProgressBar {
 fn print_line(console: &Console, shown: &mut Shown, now: Duration) {
     let whole = shown.tracker.whole();
     if whole.keys.1 == 0 {
-        return; // not counted yet, or nothing to tell of
+        return; // The keys have not been counted yet, or there are none to move.
     }
     let line = format!("{}: {}", shown.tracker.title(), whole.text());
     let due = match &shown.last_line {

@@ -1,4 +1,4 @@
-//! Shell. `ringkv bench`: puts a server under load, measures it, and draws what was measured.
+//! Shell. `ringkv bench`: generates load, measures throughput and latency, and plots the results.
 
 #[cfg(feature = "plot")]
 mod chart;
@@ -18,7 +18,7 @@ use crate::absent as chart;
 use crate::cluster_client::block_on;
 use crate::failure::Failure;
 
-/// Measure how fast a server or cluster answers
+/// Measure the throughput and latency of a cluster or Redis server
 #[derive(Debug, Args)]
 #[command(args_conflicts_with_subcommands = true, after_help = EXAMPLES)]
 pub(crate) struct BenchArgs {
@@ -37,7 +37,7 @@ const EXAMPLES: &str = "\
 Examples:
   ringkv bench                                         100,000 requests, half of them writes
   ringkv bench --mix get=70,set=25,incr=5 --seconds 30 --verify
-  ringkv bench --rate 20000 --seconds 30               latency from when each request was due
+  ringkv bench --rate 20000 --seconds 30               open loop at a fixed request rate
   ringkv bench --sweep clients=1,2,5,10,50,200 --repeat 3 --csv clients.csv
   ringkv bench --sweep servers=1,3,5,7 --requests 50000 --csv servers.csv
   ringkv bench plot servers.csv -o servers.png
@@ -49,7 +49,7 @@ pub(crate) fn run(args: &BenchArgs) -> Result<(), Failure> {
     }
     block_on(async {
         let mut shutdown = Shutdown::listen(false)
-            .map_err(|error| Failure::other(format!("cannot hear signals: {error}")))?;
+            .map_err(|error| Failure::other(format!("cannot listen for signals: {error}")))?;
         tokio::select! {
             result = measure::all(&args.run) => result,
             _ = shutdown.asked() => Err(Failure::other("interrupted")),

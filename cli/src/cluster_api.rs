@@ -1,4 +1,5 @@
-//! Pure. What is sent to a cluster over HTTP; what it answers is in the `rebalance` crate.
+//! Pure. Request bodies and status queries for the cluster's HTTP API. The response types are in
+//! the `rebalance` crate.
 
 use rebalance::{ClusterState, ServerRole, Status};
 use router::WritePause;
@@ -7,58 +8,58 @@ use serde_json::Value;
 
 use crate::figures;
 
-/// `POST /add-server` and `POST /remove-server`; an empty body means one server, the newest where
-/// one is removed.
+/// The body of `POST /add-server` and `POST /remove-server`. An empty body adds one shard, or
+/// removes the newest.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct WhichServers {
-    /// What it is called; not together with a count.
+    /// The name of the shard. Mutually exclusive with `count`.
     pub(crate) name: Option<String>,
-    /// How many.
+    /// The number of shards to add or remove.
     pub(crate) count: Option<u16>,
 }
 
-/// `POST /scale`.
+/// The body of `POST /scale`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Scale {
-    /// How many servers the ring shall have. The newest leave.
+    /// The desired number of shards. The newest shards are removed first.
     pub(crate) servers: u16,
 }
 
-/// `POST /copies`.
+/// The body of `POST /copies`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CopiesOfEach {
-    /// How many copies each server shall have.
+    /// The desired replication factor.
     pub(crate) copies: u16,
 }
 
-/// `POST /accept-lost-copies`.
+/// The body of `POST /accept-lost-copies`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct GoOnWith {
-    /// The server.
+    /// The name of the shard.
     pub(crate) name: String,
-    /// That of its last copy.
+    /// The host of the shard's surviving replica.
     pub(crate) host: String,
 }
 
-/// What a router adds to its coordinator's status.
+/// The fields that a router adds to the coordinator's status.
 #[derive(Clone, Debug, Default, PartialEq, Deserialize)]
 pub(crate) struct RouterStatus {
-    /// How long writes waited there for their range to change its server.
+    /// How long handoffs have delayed writes at this router.
     pub(crate) write_pause: WritePause,
 }
 
-/// `GET /status`, of a coordinator or through a router.
+/// The response to `GET /status`, from a coordinator or through a router.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct WholeStatus {
-    /// As it came.
+    /// The unmodified response body.
     pub(crate) json: Value,
-    /// What the coordinator says.
+    /// The coordinator's status.
     pub(crate) status: Status,
-    /// What the router adds.
+    /// The router's additions, if the request went through a router.
     pub(crate) router: Option<RouterStatus>,
 }
 
@@ -72,12 +73,12 @@ impl TryFrom<Value> for WholeStatus {
     }
 }
 
-/// Whether everything is as it was last asked to be.
+/// Whether the cluster has converged to its desired state.
 pub(crate) fn is_at_rest(status: &Status) -> bool {
     status.state == ClusterState::Converged && has_its_servers(status)
 }
 
-/// Whether its servers are as they were last asked to be. Keys may still move to their hash tags.
+/// Whether the cluster has its desired shards. A hash tag migration may still be in progress.
 pub(crate) fn is_settled(status: &Status) -> bool {
     let gets_hash_tags = status.hash_tags > 0.0 && status.hash_tags < 1.0;
     is_at_rest(status) || gets_hash_tags && has_its_servers(status)
@@ -88,21 +89,21 @@ fn has_its_servers(status: &Status) -> bool {
         && status.servers.iter().all(|server| server.role == ServerRole::Member)
 }
 
-/// From how many servers to how many, and which ones, each group after its verb.
+/// Describes a change in shard count, followed by each verb and the shards it applies to.
 pub(crate) fn change_text(from: usize, to: usize, names: [(&str, &Vec<String>); 2]) -> String {
-    let mut text = format!("from {from} to {}", figures::of(to as u64, "server"));
+    let mut text = format!("from {from} to {}", figures::of(to as u64, "shard"));
     for (verb, names) in names.into_iter().filter(|(_, names)| !names.is_empty()) {
         text.push_str(&format!(", {verb} {}", names.join(", ")));
     }
     text + "\n"
 }
 
-/// A document as indented JSON.
+/// Serializes a document as indented JSON.
 pub(crate) fn to_json(document: &impl Serialize) -> String {
     serde_json::to_string_pretty(document).unwrap_or_default()
 }
 
-/// What a state or role is called in JSON.
+/// The name of a state or role as it appears in JSON.
 pub(crate) fn name_of(state: &impl Serialize) -> String {
     to_json(state).trim_matches('"').to_owned()
 }

@@ -1,4 +1,4 @@
-//! Shell. Talks to a running cluster over HTTP.
+//! Shell. The HTTP client that subcommands use to query and change a running cluster.
 
 use std::time::Duration;
 
@@ -19,20 +19,20 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A client of one cluster.
+/// An HTTP client for one cluster.
 pub(crate) struct ClusterClient {
     base: String,
     client: HttpClient,
 }
 
 impl ClusterClient {
-    /// A client of the cluster at this URL. Nothing is sent yet.
+    /// Creates a client for the cluster at `url`, without connecting.
     pub(crate) fn new(url: &str) -> Result<Self, Failure> {
         let base = parse_base(url).map_err(Failure::usage)?;
         Ok(Self { base, client: HttpClient::new(CONNECT_TIMEOUT) })
     }
 
-    /// A client of the cluster that the options name, with the password if they give one.
+    /// Creates a client from command line options, including the password if one is given.
     pub(crate) fn of(options: &ClusterOptions) -> Result<Self, Failure> {
         let client = Self::new(&options.url)?;
         let Some(path) = &options.password_file else { return Ok(client) };
@@ -40,34 +40,34 @@ impl ClusterClient {
         Ok(Self { client: client.client.with_authorization(password.bearer()), ..client })
     }
 
-    /// Where it is.
+    /// The base URL of the cluster.
     pub(crate) fn url(&self) -> &str {
         &self.base
     }
 
-    /// Asks for a document.
+    /// Sends a GET request and parses the JSON response.
     pub(crate) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Failure> {
         self.request(Method::GET, path, Bytes::new()).await
     }
 
-    /// Asks for the status, at this path.
+    /// Fetches the cluster status from `path`.
     pub(crate) async fn status(&self, path: &str) -> Result<WholeStatus, Failure> {
         let json: Value = self.get(path).await?;
         let whole = WholeStatus::try_from(json);
-        whole.map_err(|error| Failure::other(format!("{path} is not understood: {error}")))
+        whole.map_err(|error| Failure::other(format!("invalid response from {path}: {error}")))
     }
 
-    /// Asks for a change.
+    /// Sends a POST request and parses the JSON response.
     pub(crate) async fn post<T: DeserializeOwned>(
         &self,
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, Failure> {
-        let body = serde_json::to_vec(body).context("encode the request")?;
+        let body = serde_json::to_vec(body).context("cannot encode the request")?;
         self.request(Method::POST, path, body.into()).await
     }
 
-    /// Whether a path is answered with success.
+    /// Whether a GET request for `path` succeeds.
     pub(crate) async fn is_ok(&self, path: &str) -> bool {
         let answer = self.exchange(Method::GET, path, Bytes::new(), PROBE_TIMEOUT).await;
         answer.is_ok_and(|answer| answer.status().is_success())
@@ -84,23 +84,23 @@ impl ClusterClient {
         if status.is_success() {
             return serde_json::from_slice(&body).map_err(|error| {
                 Failure::other(format!(
-                    "{}{path} answered something that is not of a ringkv cluster: {error}",
+                    "invalid response from {}{path} (is this a ringkv cluster?): {error}",
                     self.base
                 ))
             });
         }
         Err(match serde_json::from_slice::<Problem>(&body) {
             Ok(problem) if status.as_u16() == 401 => Failure::other(format!(
-                "{}: {}; give the file with the cluster's password as --password-file",
+                "{}: {}; pass the cluster's password with --password-file",
                 self.base, problem.title
             )),
             Ok(problem) if status.as_u16() == 503 => Failure::unavailable(problem),
             Ok(problem) => Failure::other(problem),
-            Err(_) => Failure::other(format!("{}{path} answered {status}", self.base)),
+            Err(_) => Failure::other(format!("{}{path} returned {status}", self.base)),
         })
     }
 
-    /// Sends a request; any answer will do.
+    /// Sends a request and returns the response, whatever its status code.
     pub(crate) async fn exchange(
         &self,
         method: Method,
@@ -115,24 +115,24 @@ impl ClusterClient {
 
     fn unreachable(&self, why: &HttpError) -> Failure {
         Failure::unavailable(format!(
-            "no cluster at {}: {why}; start one with `ringkv local`, or name another with --url",
+            "no cluster at {}: {why}; start one with `ringkv local`, or check --url",
             self.base
         ))
     }
 }
 
-/// The URL without a slash at its end.
+/// Validates the URL and removes its trailing slash.
 fn parse_base(url: &str) -> Result<String, String> {
     let base = base_url(url).map(str::to_owned);
-    base.ok_or_else(|| format!("--url {url}: give it as http://host:port"))
+    base.ok_or_else(|| format!("--url {url}: expected http://host:port"))
 }
 
-/// Runs a conversation with a cluster to its end.
+/// Runs a future to completion on a new single-threaded runtime.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
-        .context("start the runtime")?;
+        .context("cannot start the runtime")?;
     runtime.block_on(future)
 }
 

@@ -1,4 +1,4 @@
-//! Shell. `ringkv copies`: changes how many copies each server has, and shows that to its end.
+//! Shell. `ringkv copies`: changes the replication factor and follows the change.
 
 use clap::Args;
 use rebalance::Status;
@@ -12,16 +12,16 @@ use crate::follow::follow;
 use crate::local::copies;
 use crate::options::ClusterOptions;
 
-/// Change how many copies each server has
+/// Change the replication factor of a local cluster
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct CopiesArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Copies of each server: 1 or 3
+    /// Number of replicas per shard: 1 or 3
     #[arg(value_name = "N", value_parser = copies)]
     copies: u16,
-    /// Do not wait until all copies are complete
+    /// Return without waiting for the replicas to be in sync
     #[arg(long)]
     no_wait: bool,
 }
@@ -31,10 +31,10 @@ Examples:
   ringkv copies 3
   ringkv copies 1 --no-wait && ringkv status
 
-Clients go on; commands for a server wait while it begins anew. Stopping this command does not stop
-the change. For clusters of `ringkv local`.
+Clients stay connected; requests wait while their shard restarts. The change continues if you
+interrupt this command. On Kubernetes, set spec.copies instead.
 
-Over HTTP:
+HTTP API:
   curl -X POST localhost:5000/copies -d '{\"copies\": 3}'";
 
 pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
@@ -43,16 +43,18 @@ pub(crate) fn run(args: &CopiesArgs) -> Result<(), Failure> {
         let copies = args.copies;
         let Accepted {} = client.post("/copies", &CopiesOfEach { copies }).await?;
         if args.no_wait {
-            Console::print("the change has begun; `ringkv status` shows it\n");
+            Console::print("the change has started; `ringkv status` shows its progress\n");
             return Ok(());
         }
         let is_done = |status: &Status| {
             let mut servers = status.servers.iter();
             servers.all(|it| it.copies.as_ref().map_or(1, |it| it.wanted) == usize::from(copies))
         };
-        follow(&client, is_done, |_| Some("something else has changed the copies too".to_owned()))
-            .await?;
-        Console::print(&format!("copies of each server: {copies}\n"));
+        follow(&client, is_done, |_| {
+            Some("the replication factor was changed concurrently".to_owned())
+        })
+        .await?;
+        Console::print(&format!("replication factor: {copies}\n"));
         Ok(())
     })
 }

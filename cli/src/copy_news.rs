@@ -1,42 +1,42 @@
-//! Pure. The copies of servers in words: how they stand, and what has changed.
+//! Pure. Formats the state of a shard's replicas, and decides which changes to report.
 
 use std::collections::BTreeMap;
 
 use rebalance::{Copies, Status};
 use shard_api::Standing;
 
-/// Filling is told in steps of so many percent.
+/// Snapshot transfer progress is rounded down to a multiple of this percentage.
 const PERCENT_STEP: u8 = 10;
 
-/// As `2/3 copies: kv-0 leads, kv-1, kv-2 filling 40 %`.
+/// Formats a replica group, as in `2/3 replicas: kv-0 leader, kv-1, kv-2 catching up 40%`.
 pub(crate) fn text(copies: &Copies) -> String {
     let hosts = copies.hosts.iter().map(|(host, standing)| match standing {
-        _ if copies.leader.as_ref() == Some(host) => format!("{host} leads"),
+        _ if copies.leader.as_ref() == Some(host) => format!("{host} leader"),
         Standing::Complete => host.clone(),
         Standing::Filling { percent } => {
-            format!("{host} filling {} %", percent - percent % PERCENT_STEP)
+            format!("{host} catching up {}%", percent - percent % PERCENT_STEP)
         }
         Standing::Behind if copies.leader.is_none() => format!("{host} has data"),
         Standing::Empty => format!("{host} empty"),
-        Standing::Behind => format!("{host} behind"),
-        Standing::Different => format!("{host} different"),
-        Standing::Away => format!("{host} away"),
+        Standing::Behind => format!("{host} lagging"),
+        Standing::Different => format!("{host} diverged"),
+        Standing::Away => format!("{host} unreachable"),
     });
     format!(
-        "{}/{} copies: {}",
+        "{}/{} replicas: {}",
         copies.complete,
         copies.wanted,
         hosts.collect::<Vec<_>>().join(", ")
     )
 }
 
-/// What was told last of each server.
+/// The last reported replication state of each shard.
 #[derive(Debug, Default)]
 pub(crate) struct CopyNews(BTreeMap<String, Option<Copies>>);
 
 impl CopyNews {
-    /// Tells new leaders, how filling goes on, and when all is well again. What lasts of other
-    /// trouble is among the reasons of a status.
+    /// Returns a line for each shard that has a new leader, has made snapshot progress, or is back
+    /// in sync. Other lasting problems are reported through the reasons in the status.
     pub(crate) fn observe(&mut self, status: &Status) -> Vec<String> {
         self.0.retain(|name, _| status.servers.iter().any(|server| server.name == *name));
         let mut news = Vec::new();
@@ -49,7 +49,7 @@ impl CopyNews {
             });
             let now = server.copies.as_ref().map(text);
             if is_worth && now != told.as_ref().map(text) {
-                news.push(format!("{}: {}", server.name, now.as_deref().unwrap_or("one copy")));
+                news.push(format!("{}: {}", server.name, now.as_deref().unwrap_or("unreplicated")));
                 told.clone_from(&server.copies);
             }
         }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_change_is_told_once_and_a_short_lag_not_at_all() {
+    fn a_change_is_reported_once_and_brief_lag_is_ignored() {
         let mut news = CopyNews::default();
         let mut tell = |leader: &str, third| {
             let (settled, leader) = (third == Standing::Complete, Some(leader.to_owned()));
@@ -79,9 +79,9 @@ mod tests {
         for third in [Standing::Complete, Standing::Behind, Standing::Complete] {
             assert_eq!(tell("a", third), "");
         }
-        assert_eq!(tell("b", Standing::Away), "a: 2/3 copies: a, b leads, c away");
-        assert!(tell("b", Standing::Filling { percent: 41 }).ends_with("c filling 40 %"));
+        assert_eq!(tell("b", Standing::Away), "a: 2/3 replicas: a, b leader, c unreachable");
+        assert!(tell("b", Standing::Filling { percent: 41 }).ends_with("c catching up 40%"));
         assert_eq!(tell("b", Standing::Filling { percent: 49 }), "");
-        assert_eq!(tell("b", Standing::Complete), "a: 3/3 copies: a, b leads, c");
+        assert_eq!(tell("b", Standing::Complete), "a: 3/3 replicas: a, b leader, c");
     }
 }

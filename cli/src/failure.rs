@@ -1,4 +1,4 @@
-//! Pure. Why a command failed, for the user, and the exit code that says so to a script.
+//! Pure. The error type of all subcommands: a message for the user and an exit code.
 
 use std::{fmt, io};
 
@@ -12,32 +12,32 @@ pub(crate) struct Failure {
 }
 
 impl Failure {
-    /// What was asked for cannot be meant.
+    /// The arguments are invalid.
     pub(crate) fn usage(text: impl fmt::Display) -> Self {
         Self { code: exit::USAGE, error: anyhow::anyhow!("{text}") }
     }
 
-    /// Something that is needed is not there.
+    /// A required resource, such as a cluster, a port or a file, is unavailable.
     pub(crate) fn unavailable(text: impl fmt::Display) -> Self {
         Self { code: exit::UNAVAILABLE, error: anyhow::anyhow!("{text}") }
     }
 
-    /// Files could not be read or written, or are not what they should be.
+    /// Stored data is corrupt, or could not be read or written.
     pub(crate) fn storage(error: anyhow::Error) -> Self {
         Self { code: exit::STORAGE, error }
     }
 
-    /// Anything else.
+    /// Any other error.
     pub(crate) fn other(text: impl fmt::Display) -> Self {
         Self { code: exit::FAILURE, error: anyhow::anyhow!("{text}") }
     }
 
-    /// The reason has a code of its own.
+    /// An error with an explicit exit code.
     pub(crate) const fn with_code(code: u8, error: anyhow::Error) -> Self {
         Self { code, error }
     }
 
-    /// A router could not be started, or failed.
+    /// A router or the operator failed. A port that is in use counts as unavailable.
     pub(crate) fn of_process(error: anyhow::Error) -> Self {
         let port_is_taken = error.chain().any(|cause| {
             let cause = cause.downcast_ref::<io::Error>();

@@ -1,22 +1,22 @@
-//! Pure. Numbers as people read them.
+//! Pure. Formats numbers, sizes, durations and tables for the console.
 
 use std::time::Duration;
 
 use indicatif::HumanCount;
 use router::WritePause;
 
-/// `1234567` as `1,234,567`.
+/// Formats `1234567` as `1,234,567`.
 pub(crate) fn count(number: u64) -> String {
     HumanCount(number).to_string()
 }
 
-/// A count with its noun: `1 key`, `2 keys`.
+/// Formats a count with a singular or plural noun: `1 key`, `2 keys`.
 pub(crate) fn of(number: u64, noun: &str) -> String {
     let plural = if number == 1 { "" } else { "s" };
     format!("{} {noun}{plural}", count(number))
 }
 
-/// Bytes in binary units: `512 B`, `1.5 KiB`.
+/// Formats a size in binary units: `512 B`, `1.5 KiB`.
 pub(crate) fn bytes(number: u64) -> String {
     const UNITS: [&str; 5] = ["KiB", "MiB", "GiB", "TiB", "PiB"];
     if number < 1024 {
@@ -34,7 +34,7 @@ pub(crate) fn bytes(number: u64) -> String {
     format!("{value:.1} {unit}")
 }
 
-/// A span of time: `0.8 s`, `42 s`, `3 min 5 s`, `2 h 10 min`.
+/// Formats a duration: `0.8 s`, `42 s`, `3 min 5 s`, `2 h 10 min`.
 pub(crate) fn duration(span: Duration) -> String {
     let seconds = span.as_secs();
     match seconds {
@@ -45,12 +45,12 @@ pub(crate) fn duration(span: Duration) -> String {
     }
 }
 
-/// How long writes waited for a change at a router; `None` where none had to.
+/// Describes how long handoffs have delayed writes at a router. Returns `None` if they have not.
 pub(crate) fn write_pause(pause: &WritePause) -> Option<String> {
     (pause.count > 0).then(|| {
         format!(
-            "at this router {} met a change so far, and waited {:.1} ms (p50), {:.1} ms (p99), \
-             {:.1} ms (longest)",
+            "handoffs have delayed {} at this router so far: p50 {:.1} ms, p99 {:.1} ms, \
+             max {:.1} ms",
             of(pause.count, "write"),
             pause.p50_ms,
             pause.p99_ms,
@@ -59,12 +59,12 @@ pub(crate) fn write_pause(pause: &WritePause) -> Option<String> {
     })
 }
 
-/// A share of the whole, in percent.
+/// Formats a fraction between 0 and 1 as a percentage.
 pub(crate) fn percent(share: f64) -> String {
     format!("{:.2} %", share * 100.0)
 }
 
-/// Columns of text: the first aligned left, the others right, two spaces between.
+/// Formats a table. The first column is left-aligned and the others are right-aligned.
 pub(crate) fn table(header: &[&str], rows: &[Vec<String>]) -> String {
     let width = |column: usize, title: &str| {
         let cells = rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count());
@@ -108,21 +108,18 @@ mod tests {
     }
 
     #[test]
-    fn pauses_are_told_if_there_were_any() {
+    fn write_pauses_are_reported_only_if_there_were_any() {
         let pause = WritePause { count: 1, p50_ms: 3.21, p99_ms: 12.0, max_ms: 20.04 };
         let text = write_pause(&pause).expect("a text");
-        assert!(text.contains(
-            "1 write met a change so far, and waited 3.2 ms (p50), 12.0 ms (p99), 20.0 ms"
-        ));
+        assert!(
+            text.contains("1 write at this router so far: p50 3.2 ms, p99 12.0 ms, max 20.0 ms")
+        );
         assert_eq!(write_pause(&WritePause::default()), None);
     }
 
     #[test]
     fn a_table_is_aligned() {
         let rows = [vec!["kv-0".into(), "5".into()], vec!["kv-10".into(), "1,000".into()]];
-        assert_eq!(
-            table(&["server", "keys"], &rows),
-            "server   keys\nkv-0        5\nkv-10   1,000\n"
-        );
+        assert_eq!(table(&["shard", "keys"], &rows), "shard   keys\nkv-0       5\nkv-10  1,000\n");
     }
 }

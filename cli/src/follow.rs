@@ -1,4 +1,4 @@
-//! Shell. Shows a change of a cluster until it has come to its end.
+//! Shell. Polls a cluster and displays the progress of a change until it completes.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use crate::figures;
 use crate::reasons::{self, Reasons};
 
 const POLL_EVERY: Duration = Duration::from_millis(250);
-/// For so long the cluster may not answer.
+/// How long the cluster may be unreachable before the command fails.
 const MAX_ABSENCE: Duration = Duration::from_secs(20);
-/// A change that was accepted has begun within this time.
+/// An accepted change is expected to start within this time.
 const REST: Duration = Duration::from_secs(3);
 
-/// Shows the change until the cluster has come to rest.
+/// Displays progress until the cluster has settled and `is_done` returns true.
 ///
 /// # Errors
-/// It does not answer, or it rests and the change is not done: then `other` says what is wrong, if
-/// anything is.
+/// Fails if the cluster stays unreachable, or if it settles without completing the change and the
+/// second callback returns an error message.
 pub(crate) async fn follow(
     client: &ClusterClient,
     mut is_done: impl FnMut(&Status) -> bool,
@@ -38,7 +38,7 @@ pub(crate) async fn follow(
         let now = clock.monotonic();
         let WholeStatus { status, router, .. } = match answer {
             Ok(whole) => whole,
-            // A router or coordinator that is started again in the middle is no end.
+            // Tolerate a restart of the router or the coordinator.
             Err(_) if now.saturating_sub(last_answer) < MAX_ABSENCE => {
                 tokio::time::sleep(POLL_EVERY).await;
                 continue;

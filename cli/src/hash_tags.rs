@@ -1,5 +1,4 @@
-//! Shell. `ringkv hash-tags`: gives hash tags to a cluster that was made without them, and shows
-//! the change to its end.
+//! Shell. `ringkv hash-tags`: enables hash tags in an older cluster and follows the migration.
 
 use clap::Args;
 use rebalance::Status;
@@ -12,13 +11,13 @@ use crate::failure::Failure;
 use crate::follow::follow;
 use crate::options::ClusterOptions;
 
-/// Turn on hash tags in a cluster of the first release
+/// Enable hash tags in a cluster that was created without them
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct HashTagsArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Do not wait for the keys to move
+    /// Return without waiting for the migration to finish
     #[arg(long)]
     no_wait: bool,
 }
@@ -28,10 +27,10 @@ Examples:
   ringkv hash-tags
   ringkv hash-tags --no-wait && ringkv status
 
-Newer clusters have hash tags from the beginning. Keys with a {tag} move while they are used; it
-cannot be undone. Stopping this command does not stop the change.
+New clusters already have hash tags. In an older cluster, keys with a {tag} move to their new shards
+without downtime. The migration cannot be undone, and continues if you interrupt this command.
 
-Over HTTP:
+HTTP API:
   curl -X POST localhost:5000/hash-tags";
 
 pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
@@ -40,8 +39,7 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
         let Accepted {} = client.post("/hash-tags", &json!({})).await?;
         let status = client.status("/status?count=false").await?.status;
         if status.hash_tags < 1.0 {
-            Console::new()
-                .say("keys move to their hash tags; `ringkv status` tells how many parts");
+            Console::new().say("migrating keys with hash tags; `ringkv status` shows the progress");
             if args.no_wait {
                 return Ok(());
             }
@@ -49,16 +47,16 @@ pub(crate) fn run(args: &HashTagsArgs) -> Result<(), Failure> {
             let is_done = |status: &Status| {
                 let tenths = (status.hash_tags * 10.0) as u8;
                 if (told + 1..10).contains(&tenths) {
-                    Console::new().say(&format!("{tenths}0 % of the keys have their place"));
+                    Console::new().say(&format!("hash tag migration is {tenths}0% done"));
                     told = tenths;
                 }
                 status.hash_tags >= 1.0
             };
             let was_lost = |status: &Status| status.hash_tags == 0.0;
-            let again = || "the change was not kept: ask again".to_owned();
+            let again = || "the request was not persisted; run this command again".to_owned();
             follow(&client, is_done, |status| was_lost(status).then(again)).await?;
         }
-        Console::print("hash tags are on\n");
+        Console::print("hash tags are enabled\n");
         Ok(())
     })
 }

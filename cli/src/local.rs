@@ -1,4 +1,4 @@
-//! Shell. `ringkv local`: a whole cluster on one machine, in one process or in several.
+//! Shell. `ringkv local`: runs a whole cluster on one machine, in one process or several.
 
 mod cluster_file;
 mod controller;
@@ -46,107 +46,108 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::options::{Durability, placement, virtual_nodes};
 
-/// Start a cluster on this machine
+/// Run a cluster on this machine
 #[derive(Clone, Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct LocalArgs {
-    /// Shards of a new cluster [default: 3]
+    /// Number of shards in a new cluster [default: 3]
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
     #[arg(value_parser = servers_here())]
     nodes: Option<u16>,
-    /// Directory, in which a cluster goes on where it stopped
+    /// Data directory; if it already holds a cluster, that cluster is restarted
     #[arg(long, value_name = "DIR", default_value = "./ringkv-data")]
     data: PathBuf,
-    /// Port for Redis clients [default: 6379, or as before]
+    /// Port for Redis clients [default: 6379; saved]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     resp_port: Option<u16>,
-    /// Port for HTTP [default: 5000, or as before]
+    /// Port for the HTTP API [default: 5000; saved]
     #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
     http_port: Option<u16>,
-    /// Address of both ports, for trusted networks only: there is no TLS
+    /// Listen address for both ports; there is no TLS, so use a trusted network
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST))]
     bind: IpAddr,
-    /// File with the password for clients, read at each login [default: none, or as before]
+    /// File with the client password, reread at each login [default: no password; saved]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     password_file: Option<PathBuf>,
-    /// Stop asking for the password of an earlier start
+    /// Remove the saved password requirement
     #[arg(long, conflicts_with = "password_file")]
     no_password: bool,
-    /// File with the token that the parts of the cluster show each other [default: with a password,
-    /// a random one in DIR/cluster.token]
+    /// File with the token that authenticates internal traffic [default: generated in
+    /// DIR/cluster.token if a password is set]
     #[arg(long, value_name = "FILE", value_parser = absolute)]
     token_file: Option<PathBuf>,
-    /// When writes are synced: always (before their answer) or everysec [default: always, or as
-    /// before]
+    /// When to fsync writes: always (before replying) or everysec [default: always; saved]
     #[arg(long, value_enum, hide_possible_values = true)]
     durability: Option<Durability>,
-    /// Tokens of a new cluster: balanced (even shares) or classic (plain MD5) [default: balanced]
+    /// Token placement in a new cluster: balanced (even shares) or classic (plain MD5) [default:
+    /// balanced]
     #[arg(long, value_parser = placement)]
     placement: Option<Placement>,
-    /// Tokens per server of a new cluster [default: 100]
+    /// Number of tokens (virtual nodes) per shard in a new cluster [default: 100]
     #[arg(long, value_name = "N", value_parser = virtual_nodes())]
     virtual_nodes: Option<u16>,
-    /// Most bytes a second that a server moves to others; 0 is no bound [default: 0, or as before]
+    /// Rate limit for each shard's outgoing data transfers, or 0 for none [default: 0; saved]
     #[arg(long, value_name = "BYTES", value_parser = rate)]
     max_bytes_per_second: Option<u64>,
-    /// One process per server and for the router, restarted if it dies; commands cost more
+    /// Run the router and each shard in separate, supervised processes, at some cost in throughput
     #[arg(long)]
     apart: bool,
-    /// Copies of each server, 1 or 3, each a process: with 3 any of them may die [default: 1, or as
-    /// before]
+    /// Replication factor, 1 or 3; with 3, each replica runs in its own process [default: 1; saved]
     #[arg(long, value_name = "N", value_parser = copies)]
     copies: Option<u16>,
-    /// Time that a copy may be missing before another host gets one
+    /// How long a replica may be missing before it is replaced on another host
     #[arg(long, value_name = "SECONDS", default_value_t = 600)]
     #[arg(value_parser = clap::value_parser!(u32).range(3..))]
     replace_after: u32,
-    /// With false, copies ask each other before each command: for machines whose clocks stop while
-    /// they are paused [default: true, or as before]
+    /// Use leader leases; set to false if the clock can stop while the machine is paused, and every
+    /// command waits for a quorum instead [default: true; saved]
     #[arg(long, value_name = "BOOL", hide_possible_values = true)]
     leases: Option<bool>,
     #[command(flatten)]
     limits: Limits,
-    /// Make a new cluster without hash tags, as the first release did. For tests of such clusters
+    /// Create the cluster without hash tags, to test compatibility with older clusters
     #[arg(long, hide = true)]
     without_hash_tags: bool,
-    /// The address by which servers, router and coordinator reach each other, where a proxy passes
-    /// its ports on to 127.0.0.1. For tests of broken networks
+    /// Internal address of the shards and the coordinator, for tests that inject network faults
+    /// with a proxy that forwards to 127.0.0.1
     #[arg(long, value_name = "IP", default_value_t = IpAddr::V4(Ipv4Addr::LOCALHOST), hide = true)]
     reached_at: IpAddr,
-    /// Where the coordinator answers [default: any free port]. For tests that ask it
+    /// Port of the coordinator, for tests that query it directly [default: any free port]
     #[arg(long, value_name = "PORT", default_value_t = 0, hide = true)]
     coordinator_port: u16,
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv local                                     three servers, data in ./ringkv-data
+  ringkv local                                     three shards, data in ./ringkv-data
   ringkv local --shards 5 --data /var/lib/ringkv
-  ringkv local --copies 3                          no server is lost with one process or disk
-  ringkv local --resp-port 7379 --http-port 7500   beside a Redis, or another cluster
-  ringkv local --durability everysec               faster writes; a power cut costs up to a second
-  ringkv local --password-file password.txt        clients need AUTH, here and at later starts
+  ringkv local --copies 3                          survive the loss of any one replica
+  ringkv local --resp-port 7379 --http-port 7500   run next to Redis or another cluster
+  ringkv local --durability everysec               faster writes; a power failure can lose 1 s
+  ringkv local --password-file password.txt        require AUTH, now and after restarts
 
-Ctrl-C stops it. RUST_LOG=info or debug says more.";
+Options marked \"saved\" are stored in the data directory, and apply until a later start overrides
+them. Press Ctrl-C to stop the cluster. Set RUST_LOG=info or debug for more detailed logs.";
 
-/// The most servers on one machine: each works in the background, too.
+/// Maximum number of shards on one machine. Each shard does background work even when idle.
 const MAX_SERVERS: usize = 64;
 
-/// Clients of the router, unless the system allows fewer files.
+/// Default client limit of the router. It is lowered if the open-file limit requires it.
 const MAX_CLIENTS: usize = 10_000;
 
-/// Slower than this a change would never end.
+/// Minimum transfer rate in bytes per second. A slower rebalance would take impractically long.
 const MIN_RATE: u64 = 1_024;
 
 fn rate(text: &str) -> Result<u64, String> {
     match text.parse() {
         Ok(rate) if rate == 0 || rate >= MIN_RATE => Ok(rate),
-        Ok(_) => Err(format!("give {MIN_RATE} at least, or 0 for no bound")),
+        Ok(_) => Err(format!("must be at least {MIN_RATE}, or 0 for no limit")),
         Err(error) => Err(format!("{error}")),
     }
 }
 
-/// A later start may have another working directory. Links stay, as they may be redirected.
+/// Makes a path independent of the working directory, which may differ at the next start. Symlinks
+/// are not resolved, because their targets may change.
 fn absolute(text: &str) -> std::io::Result<PathBuf> {
     std::path::absolute(text)
 }
@@ -155,7 +156,7 @@ pub(crate) fn copies(text: &str) -> Result<u16, String> {
     match text {
         "1" => Ok(1),
         "3" => Ok(3),
-        _ => Err("give 1 or 3: two copies could not go on without one of them".to_owned()),
+        _ => Err("must be 1 or 3 (two replicas cannot tolerate a failure)".to_owned()),
     }
 }
 
@@ -163,9 +164,9 @@ fn servers_here() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=MAX_SERVERS as i64)
 }
 
-/// What lasts of the coordinator's trouble is told as a reason for waiting, in words for users.
+/// Hides the coordinator's warnings, because lasting problems are printed as `waiting:` lines.
 const LOG_FILTER: &str = "warn,rebalance=error";
-/// How long to wait for the last processes of an earlier run, which end by themselves.
+/// How long to wait for the processes of a previous run to exit and release their ports.
 const LEFTOVERS_WAIT: Duration = Duration::from_secs(12);
 
 pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
@@ -181,7 +182,7 @@ pub(crate) fn run(args: &LocalArgs) -> Result<(), Failure> {
     }
     check_hosts(cluster.wanted.len(), cluster.copies).map_err(|why| {
         let remedy = if new {
-            "give --shards 3"
+            "use --shards 3"
         } else {
             "start without --copies, and run `ringkv scale 3` first"
         };

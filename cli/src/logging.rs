@@ -1,21 +1,20 @@
-//! Shell. Logs: lines on standard error, filtered by `RUST_LOG`.
+//! Shell. Sets up logging to standard error, filtered by `RUST_LOG`.
 
 use tracing_subscriber::EnvFilter;
 
 use crate::bars::Console;
 use crate::failure::Failure;
 
-/// What servers and routers log where `RUST_LOG` says nothing: our own progress, others' trouble.
-/// Of each block that is damaged lsm-tree has a line whenever it is read; the store tells that now
-/// and then.
+/// The default filter for shards and routers. The block module of lsm-tree is silenced because it
+/// logs every read of a corrupt block; the store reports those errors with a rate limit.
 pub(crate) const FILTER: &str = "info,lsm_tree=warn,lsm_tree::table::block=off,hyper=warn";
 
-/// Begins to log; the filter holds where `RUST_LOG` is not set.
+/// Installs the global logger. `filter` applies if `RUST_LOG` is unset or empty.
 pub(crate) fn start(filter: &str, console: &Console) -> Result<(), Failure> {
     let given = std::env::var(EnvFilter::DEFAULT_ENV).ok().filter(|text| !text.is_empty());
     let filter = EnvFilter::try_new(given.as_deref().unwrap_or(filter)).map_err(|error| {
         let text = given.unwrap_or_default();
-        let what = "is not a filter such as info,kvnode=debug";
+        let what = "is not a valid log filter (example: info,kvnode=debug)";
         Failure::usage(format!("RUST_LOG={text:?} {what}: {error}"))
     })?;
     let writer = console.clone();
@@ -24,8 +23,8 @@ pub(crate) fn start(filter: &str, console: &Console) -> Result<(), Failure> {
         .with_writer(move || writer.clone())
         .with_ansi(console.is_terminal())
         .with_target(false)
-        // A line that cannot be written, such as on a full disk, is lost. It would otherwise be
-        // reported on standard error, and a failure of that is a panic.
+        // Drop lines that cannot be written, for example to a full disk. Otherwise the error is
+        // reported on standard error, which panics if that write fails too.
         .log_internal_errors(false)
         .init();
     Ok(())

@@ -1,4 +1,4 @@
-//! Shell. The one binary of ringkv: every role is a subcommand, one file each.
+//! Shell. The `ringkv` binary. Every process role and administrative task is a subcommand.
 
 #[cfg(not(all(feature = "kubernetes", feature = "plot")))]
 mod absent;
@@ -39,11 +39,11 @@ use clap::{Parser, Subcommand};
 use failure::Failure;
 use mimalloc::MiMalloc;
 
-/// The C library grows the heaps of threads by single pages, each with a system call.
+/// The glibc allocator grows per-thread heaps one page at a time, with a system call for each.
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// A durable key-value store that grows and shrinks while it serves
+/// A sharded, Raft-replicated key-value store for Redis clients
 #[derive(Debug, Parser)]
 #[command(name = "ringkv", version = VERSION, after_help = EXAMPLES, max_term_width = 100)]
 struct Cli {
@@ -54,7 +54,7 @@ struct Cli {
 const VERSION: &str = if planted::IS_ENABLED {
     concat!(
         env!("CARGO_PKG_VERSION"),
-        " WITH PLANTED BUGS: loses data, for tests of the tests only"
+        " WITH PLANTED BUGS: loses data, use only to validate the test suite"
     )
 } else {
     env!("CARGO_PKG_VERSION")
@@ -62,13 +62,13 @@ const VERSION: &str = if planted::IS_ENABLED {
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv local                             start three servers and a router on this machine
-  redis-cli -p 6379 set greeting hello     use it with any Redis client
-  ringkv scale 5                           grow it to five servers, under load
-  ringkv status                            see the servers and what moves
-  ringkv bench                             measure how fast it answers
+  ringkv local                             start a cluster of three shards on this machine
+  redis-cli -p 6379 set greeting hello     connect with any Redis client
+  ringkv scale 5                           grow to five shards without downtime
+  ringkv status                            show the shards and any rebalance in progress
+  ringkv bench                             measure throughput and latency
 
-Exit codes: 0 done, 64 wrong usage, 69 something unavailable, 74 storage, 1 other.";
+Exit codes: 0 success, 64 usage error, 69 unavailable, 74 storage error, 1 any other error.";
 
 #[derive(Debug, Subcommand)]
 enum Command {
@@ -101,7 +101,7 @@ fn main() -> ExitCode {
     match run(cli.command) {
         Ok(()) => shell::exit::OK.into(),
         Err(failure) => {
-            // Where nobody can be told, the code still tells.
+            // If stderr is closed, the exit code still reports the failure.
             let _ = writeln!(std::io::stderr(), "ringkv: {failure}");
             failure.code().into()
         }

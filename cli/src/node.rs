@@ -1,4 +1,4 @@
-//! Shell. `ringkv node`: one server of a ring.
+//! Shell. `ringkv node`: runs a storage process, which serves a shard or hosts replicas.
 
 use std::ffi::OsString;
 use std::net::SocketAddr;
@@ -19,70 +19,70 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, Durability, ProcessOptions};
 
-/// Run one server of a cluster
+/// Run a storage process, which serves a shard or hosts replicas
 #[derive(Debug, Args)]
-// A host starts each copy with its own arguments, followed by those that differ.
+// A host starts each replica with the host's own arguments, followed by overrides.
 #[command(after_help = EXAMPLES, args_override_self = true)]
 pub(crate) struct NodeArgs {
-    /// Name in the ring, such as kv-1
+    /// Name of the shard, such as kv-1
     #[arg(long)]
     name: String,
-    /// Cluster: 32 hexadecimal digits
+    /// Cluster ID, as 32 hexadecimal digits
     #[arg(long, value_name = "ID")]
     cluster: ClusterId,
-    /// Directory of this server alone
+    /// Data directory, which must not be shared with another process
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
-    /// Address for routers and Redis clients
+    /// Listen address for routers and Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6400")]
     resp: SocketAddr,
-    /// Address for health, metrics and administration
+    /// Listen address for health checks, metrics and the admin API
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6401")]
     http: SocketAddr,
-    /// Address for data from other servers
+    /// Listen address for handoffs from other shards
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6402")]
     peer: SocketAddr,
-    /// Address for the other copies of this server, where it has several
+    /// Listen address for replication; runs this process as one replica of the shard
     #[arg(long, value_name = "IP:PORT", requires_all = ["host", "group"])]
     copy: Option<SocketAddr>,
-    /// Name of the host of this copy
+    /// Name of the host that runs this replica
     #[arg(long, value_name = "NAME", requires = "copy")]
     host: Option<String>,
-    /// Number that all copies of this server have in their directories
+    /// ID of the replica group, which must match the ID in the data directory
     #[arg(long, value_name = "ID", requires = "copy")]
     group: Option<u64>,
-    /// Ask the other copies before each command
+    /// Confirm leadership with a quorum for every command instead of using leases
     #[arg(long)]
     no_leases: bool,
-    /// Run as a host of `ringkv local`, with the log files of its replicas in this directory
+    /// Run as a host of `ringkv local`, and write the replicas' logs to this directory
     #[arg(long, value_name = "DIR", requires = "coordinator", hide = true)]
     replica_logs: Option<PathBuf>,
-    /// Source of the ring document
+    /// Coordinator that provides the hash ring
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
-    /// The same from the status of a KvCluster
+    /// KvCluster to watch instead of a coordinator
     #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
     kubernetes: Option<ClusterName>,
-    /// When writes are synced: always (before their answer) or everysec (a power cut costs up to a
-    /// second)
+    /// When to fsync writes: always (before replying) or everysec (a power failure can lose the
+    /// last second)
     #[arg(long, value_enum, default_value_t, hide_possible_values = true)]
     durability: Durability,
-    /// Longest value
+    /// Maximum size of a value
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     max_value_bytes: usize,
-    /// Connections at a time
+    /// Maximum number of connections
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory for waiting commands and unread answers; beyond it the largest client goes
+    /// Memory limit for all client buffers; when exceeded, the largest client is disconnected
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     max_clients_bytes: usize,
-    /// Memory for values read from disk
+    /// Size of the read cache
     #[arg(long, value_name = "BYTES", default_value_t = 32 << 20)]
     cache_bytes: u64,
-    /// Disk space kept free for deletions: writes are refused before it is needed
+    /// Disk space to reserve so that deletes still work when the disk is full
     #[arg(long, value_name = "BYTES", default_value_t = 64 << 20)]
     disk_reserve_bytes: u64,
-    /// Time that moved data stays on disk
+    /// How long to keep data on disk after it has moved to another shard
     #[arg(long, value_name = "SECONDS", default_value_t = DELETE_AFTER)]
     delete_after: u64,
     #[command(flatten)]
@@ -91,7 +91,7 @@ pub(crate) struct NodeArgs {
     process: ProcessOptions,
 }
 
-/// The usual seconds.
+/// The default of `--delete-after`, in seconds.
 const DELETE_AFTER: u64 = HandoffLimits::USUAL.trim_delay.as_secs();
 
 const EXAMPLES: &str = "\
@@ -108,7 +108,7 @@ pub(crate) fn run(args: NodeArgs) -> Result<(), Failure> {
     kvnode::run(&Config { arguments, ..configure(args)? }).map_err(failure)
 }
 
-/// Runs a host as a part of this process until `stop` is cancelled. `args` were parsed from
+/// Runs a host inside this process until `stop` is cancelled. `args` is the parsed form of
 /// `arguments`.
 pub(crate) fn run_part(
     args: NodeArgs,
@@ -128,8 +128,8 @@ fn failure(error: RunError) -> Failure {
 fn configure(args: NodeArgs) -> Result<Config, Failure> {
     let (token, password) = args.access.read()?;
     if password.is_some() && token.is_none() {
-        let text = "--password-file keeps routers out, too, unless they show a token: give servers \
-                    and routers the same --token-file";
+        let text = "--password-file requires --token-file, or routers could not connect; use the \
+                    same token for all shards and routers";
         return Err(Failure::usage(text));
     }
     Ok(Config { access: Access { token, password }, ..config(args) })

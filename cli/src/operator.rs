@@ -1,4 +1,4 @@
-//! Shell. `ringkv operator`: brings KvCluster resources to their specification.
+//! Shell. `ringkv operator`: runs the operator, which reconciles KvCluster resources.
 
 use std::net::SocketAddr;
 
@@ -13,19 +13,19 @@ use crate::logging;
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct OperatorArgs {
-    /// Image of servers and routers, unless their KvCluster names one
+    /// Container image for storage pods and routers, unless the KvCluster sets its own
     #[arg(long)]
     image: String,
-    /// Namespace to look after; repeat it for more [default: all]
+    /// Namespace to watch; can be repeated [default: all namespaces]
     #[arg(long = "namespace", value_name = "NAME")]
     namespaces: Vec<String>,
-    /// Address for health and metrics
+    /// Listen address for health checks and metrics
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:8080")]
     http: SocketAddr,
-    /// Name among operators [default: $POD_NAME or ringkv-operator]
+    /// Identity for leader election [default: $POD_NAME or ringkv-operator]
     #[arg(long, value_name = "NAME")]
     identity: Option<String>,
-    /// Namespace of the lease [default: $POD_NAMESPACE or default]
+    /// Namespace of the leader election Lease [default: $POD_NAMESPACE or default]
     #[arg(long, value_name = "NAME")]
     own_namespace: Option<String>,
 }
@@ -35,9 +35,9 @@ Examples:
   ringkv operator --image ghcr.io/ringkv/ringkv:0.2.0
   ringkv operator --image ringkv:dev --namespace team-a --namespace team-b --http 0.0.0.0:8080
 
-Outside of a pod it uses KUBECONFIG, and must reach all pods.";
+Outside a pod, the operator uses KUBECONFIG and needs network access to the pods it manages.";
 
-/// What is logged where `RUST_LOG` says nothing.
+/// The log filter that applies if `RUST_LOG` is not set.
 const LOG_FILTER: &str = "info,kube_client=warn,kube_runtime=warn,hyper=warn";
 
 pub(crate) fn run(args: OperatorArgs) -> Result<(), Failure> {

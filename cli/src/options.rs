@@ -13,20 +13,20 @@ use shard_api::{Secret, SecretFile};
 pub(crate) use crate::absent::ClusterName;
 use crate::failure::Failure;
 
-/// When a write is answered.
+/// When a write is acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Durability {
-    /// After its fsync: an answered write survives a power cut.
+    /// After fsync. Acknowledged writes survive a power failure.
     #[default]
     Always,
-    /// After it is handed to the operating system, with an fsync each second: an answered write
-    /// survives a crash of the process, and a power cut if it is older than a second.
+    /// After the operating system has the write, with an fsync every second. Acknowledged writes
+    /// survive a process crash, but a power failure can lose the last second.
     Everysec,
 }
 
 impl Durability {
-    /// As on the command line.
+    /// The value as it is written on the command line.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
             Self::Always => "always",
@@ -44,42 +44,42 @@ impl From<Durability> for kvnode::Durability {
     }
 }
 
-/// How the tokens of a server are chosen.
+/// Parses a token placement strategy.
 pub(crate) fn placement(text: &str) -> Result<Placement, String> {
     match text {
         "balanced" => Ok(Placement::Balanced),
         "classic" => Ok(Placement::Classic),
-        _ => Err("give balanced or classic".to_owned()),
+        _ => Err("must be balanced or classic".to_owned()),
     }
 }
 
-/// Where a cluster is that was started without options.
+/// The URL of a local cluster that was started with default options.
 pub(crate) const DEFAULT_URL: &str = "http://localhost:5000";
 
-/// Which cluster to talk to.
+/// Options for connecting to a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ClusterOptions {
-    /// HTTP address of the cluster
+    /// URL of the cluster's HTTP API
     #[arg(long, value_name = "URL", default_value = DEFAULT_URL)]
     pub(crate) url: String,
-    /// File with its password
+    /// File with the cluster's password
     #[arg(long, value_name = "FILE")]
     pub(crate) password_file: Option<PathBuf>,
 }
 
-/// Who may talk to a server or a router.
+/// Authentication options of shards and routers.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct AccessOptions {
-    /// File with the token that the parts of a cluster show each other
+    /// File with the token that authenticates internal traffic
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
-    /// File with the password for clients, read at each login
+    /// File with the client password, reread at each login
     #[arg(long, value_name = "FILE")]
     password_file: Option<PathBuf>,
 }
 
 impl AccessOptions {
-    /// What the files hold.
+    /// Reads the token and opens the password file.
     pub(crate) fn read(&self) -> Result<(Option<Secret>, Option<SecretFile>), Failure> {
         let token = self.token_file.as_deref().map(Secret::read_token).transpose();
         let password = self.password_file.clone().map(SecretFile::new).transpose();
@@ -91,20 +91,20 @@ impl AccessOptions {
     }
 }
 
-/// How a process of a cluster ends.
+/// Shutdown options of shards and routers.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ProcessOptions {
-    /// Stop when standard input ends, as at SIGTERM
+    /// Shut down gracefully when standard input is closed
     #[arg(long)]
     pub(crate) exit_with_stdin: bool,
 }
 
-/// Tokens of a server, as the ring bounds them.
+/// Parses a number of tokens per shard, within the limits of the ring.
 pub(crate) fn virtual_nodes() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=i64::from(ring::MAX_VIRTUAL_NODES))
 }
 
-/// How many servers, as the ring bounds them.
+/// Parses a number of shards, within the limits of the ring.
 pub(crate) fn server_count() -> clap::builder::RangedI64ValueParser<u16> {
     clap::value_parser!(u16).range(1..=MAX_SERVERS)
 }

@@ -1,4 +1,4 @@
-//! Shell. `ringkv plan`: what a change of size would move, before anything moves.
+//! Shell. `ringkv plan`: previews the data that scaling would move, without changing anything.
 
 use clap::Args;
 use rebalance::Preview;
@@ -10,7 +10,7 @@ use crate::failure::Failure;
 use crate::figures;
 use crate::options::{ClusterOptions, server_count};
 
-/// Show what another number of servers would move
+/// Preview the data that scaling would move
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct PlanArgs {
@@ -20,7 +20,7 @@ pub(crate) struct PlanArgs {
     #[arg(long = "shards", visible_alias = "replicas", value_name = "N")]
     #[arg(value_parser = server_count())]
     replicas: u16,
-    /// Print JSON: from, to, joining, leaving, moves, keys, bytes, refused
+    /// Print JSON with the fields from, to, joining, leaving, moves, keys, bytes and refused
     #[arg(long)]
     json: bool,
 }
@@ -55,10 +55,10 @@ fn text(plan: &Preview) -> String {
                 ]
             })
             .collect();
-        let header = ["move", "arc share", "keys", "bytes"];
+        let header = ["move", "ring share", "keys", "bytes"];
         text.push_str(&format!("\n{}\n", figures::table(&header, &rows)));
         text.push_str(&format!(
-            "in all {}, {}\n",
+            "total: {}, {}\n",
             figures::of(plan.keys, "key"),
             figures::bytes(plan.bytes),
         ));
@@ -76,7 +76,7 @@ mod tests {
     use super::text;
 
     #[test]
-    fn the_plan_names_pairs_sums_and_refusals() {
+    fn the_plan_lists_moves_totals_and_blockers() {
         let pair = |source: &str, keys| PreviewMove {
             source: source.into(),
             target: "kv-2".into(),
@@ -92,22 +92,22 @@ mod tests {
             moves: vec![pair("kv-0", 1_000), pair("kv-1", 24)],
             keys: 1_024,
             bytes: 102_400,
-            refused: vec!["kv-1 does not answer".into()],
+            refused: vec!["kv-1 is unreachable".into()],
         };
         assert_eq!(
             text(&plan),
             "\
-from 2 to 3 servers, add kv-2
+from 2 to 3 shards, add kv-2
 
-move          arc share   keys     bytes
-kv-0 -> kv-2    16.67 %  1,000  97.7 KiB
-kv-1 -> kv-2    16.67 %     24   2.3 KiB
+move          ring share   keys     bytes
+kv-0 -> kv-2     16.67 %  1,000  97.7 KiB
+kv-1 -> kv-2     16.67 %     24   2.3 KiB
 
-in all 1,024 keys, 100.0 KiB
-would not start: kv-1 does not answer
+total: 1,024 keys, 100.0 KiB
+would not start: kv-1 is unreachable
 "
         );
         let idle = Preview { from: 3, to: 3, ..Preview::default() };
-        assert_eq!(text(&idle), "from 3 to 3 servers\nnothing would move\n");
+        assert_eq!(text(&idle), "from 3 to 3 shards\nnothing would move\n");
     }
 }

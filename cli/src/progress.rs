@@ -1,4 +1,4 @@
-//! Pure. How far a change of the ring is: rates, time left, and the lines that say so.
+//! Pure. Tracks the progress of a rebalance and formats its totals, rates and time remaining.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use rebalance::{HandoffState, PairProgress, Rebalance};
 use crate::cluster_api::name_of;
 use crate::figures;
 
-/// The time over which a rate is averaged.
+/// Time constant of the moving average, in seconds.
 const RATE_WINDOW_S: f64 = 3.0;
-/// Closer observations than this say nothing about a rate.
+/// Minimum time between two samples of a rate.
 const RATE_STEP: Duration = Duration::from_millis(50);
-/// Data goes in chunks: a rate over less time than this is told by none.
+/// Data moves in chunks, so a rate is only meaningful after this many seconds.
 const RATE_KNOWN_AFTER_S: f64 = 0.75;
 
-/// One change of the ring from its begin to its end, as seen from outside.
+/// The progress of one rebalance, as observed by polling the status.
 #[derive(Debug)]
 pub(crate) struct Tracker {
     latest: Rebalance,
@@ -23,11 +23,11 @@ pub(crate) struct Tracker {
     pair_rates: BTreeMap<(String, String), Rate>,
 }
 
-/// How far something is: the whole change, or what goes from one server to another.
+/// The progress of a whole rebalance, or of one source-target pair.
 #[derive(Debug)]
 pub(crate) struct Part {
     pub(crate) title: String,
-    /// Moved keys, and the estimate of all, never below them.
+    /// The keys moved so far, and the estimated total, which is never smaller.
     pub(crate) keys: (u64, u64),
     pub(crate) is_over: bool,
     bytes: u64,
@@ -35,11 +35,11 @@ pub(crate) struct Part {
     rate: Rate,
 }
 
-/// What moves in a second, as an average that forgets.
+/// Exponentially weighted moving averages of keys and bytes per second.
 #[derive(Clone, Copy, Debug, Default)]
 struct Rate {
     last: Option<(Duration, u64, u64)>,
-    /// How much of the averages is known: it goes from 0 to 1.
+    /// Total weight of the samples, from 0 to 1. Dividing by it removes the startup bias.
     weight: f64,
     seconds: f64,
     keys: f64,
@@ -67,13 +67,13 @@ impl Rate {
         self.last = Some((now, keys, bytes));
     }
 
-    /// Keys and bytes a second, once that can be told.
+    /// Returns keys and bytes per second, or `None` if it is too early to estimate them.
     fn per_second(&self) -> Option<(f64, f64)> {
         (self.seconds >= RATE_KNOWN_AFTER_S)
             .then(|| (self.keys / self.weight, self.bytes / self.weight))
     }
 
-    /// The time until so many more keys have moved; `None` where nothing moves.
+    /// Estimates the time to move `keys` more keys. Returns `None` if the transfer has stalled.
     fn time_left(&self, keys: u64) -> Option<Duration> {
         let (keys_per_second, _) = self.per_second()?;
         if keys_per_second < 0.01 {
@@ -93,13 +93,13 @@ impl Rate {
 }
 
 impl Part {
-    /// Keys, bytes, state, and what is known of rate and time left.
+    /// Formats the keys, bytes and state, followed by the rate and ETA if they are known.
     pub(crate) fn text(&self) -> String {
         let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.pace());
         joined([keys, bytes, state, speed, eta])
     }
 
-    /// The same, what matters most first.
+    /// Like [`Self::text`], but with the most important fields first, in case it is truncated.
     pub(crate) fn bar_text(&self) -> String {
         let ([keys, bytes, state], [speed, eta]) = (self.amounts(), self.pace());
         joined([keys, eta, speed, bytes, state])
@@ -119,7 +119,7 @@ impl Part {
 }
 
 impl Tracker {
-    /// A change that is first seen now.
+    /// Starts tracking a rebalance from its first observation.
     pub(crate) fn new(now: Duration, rebalance: &Rebalance) -> Self {
         let mut tracker = Self {
             latest: Rebalance::default(),
@@ -130,7 +130,7 @@ impl Tracker {
         tracker
     }
 
-    /// Takes in how far it is now. A change that was retargeted stays one change.
+    /// Records the current progress. A retargeted rebalance counts as the same rebalance.
     pub(crate) fn observe(&mut self, now: Duration, rebalance: &Rebalance) {
         self.latest = rebalance.clone();
         self.rate.observe(now, rebalance.keys_moved, rebalance.bytes_moved);
@@ -141,23 +141,23 @@ impl Tracker {
         }
     }
 
-    /// From how many servers to how many.
+    /// A title with the shard counts before and after the rebalance.
     pub(crate) fn title(&self) -> String {
         let (from, to) = (self.latest.from, self.latest.to);
         if from == to {
-            format!("rebalance of {}", figures::of(to as u64, "server"))
+            format!("rebalance of {}", figures::of(to as u64, "shard"))
         } else {
-            format!("rebalance {from} -> {to} servers")
+            format!("rebalance {from} -> {to} shards")
         }
     }
 
-    /// All of it, with a short title.
+    /// The overall progress, with a short title.
     pub(crate) fn whole(&self) -> Part {
         let Rebalance { from, to, handoffs, keys_moved, keys_total, .. } = &self.latest;
         let over = handoffs.iter().filter(|handoff| handoff.state.is_over()).count();
         let all = handoffs.len() + self.latest.handoffs_waiting;
         Part {
-            title: if from == to { "rebalance".into() } else { format!("{from} -> {to} servers") },
+            title: if from == to { "rebalance".into() } else { format!("{from} -> {to} shards") },
             keys: (*keys_moved, *keys_total.max(keys_moved)),
             is_over: false,
             bytes: self.latest.bytes_moved,
@@ -166,7 +166,7 @@ impl Tracker {
         }
     }
 
-    /// What goes from which server to which.
+    /// The progress of each source-target pair.
     pub(crate) fn pairs(&self) -> impl Iterator<Item = Part> {
         self.latest.pairs.iter().map(|pair| {
             let state = self.state_of(pair);
@@ -182,7 +182,7 @@ impl Tracker {
         })
     }
 
-    /// What the change did: one line for all, one for each server that gave or got keys.
+    /// Summarizes the rebalance: a line of totals, then a line for each source or target shard.
     pub(crate) fn summary(&self) -> Vec<String> {
         let handoffs = &self.latest.handoffs;
         let cancelled = |state| state == HandoffState::Cancelled;
@@ -204,17 +204,17 @@ impl Tracker {
         }
         let width = servers.keys().map(|name| name.len()).max().unwrap_or(0);
         lines.extend(servers.into_iter().map(|(name, (gave, got))| {
-            let amounts = [("gave", gave), ("got", got)];
+            let amounts = [("sent", gave), ("received", got)];
             let parts = amounts.iter().filter(|(_, keys)| *keys > 0);
             let parts: Vec<String> =
                 parts.map(|(verb, keys)| format!("{verb} {}", figures::of(*keys, "key"))).collect();
-            let what = if parts.is_empty() { "moved no key".into() } else { parts.join(", ") };
+            let what = if parts.is_empty() { "moved no keys".into() } else { parts.join(", ") };
             format!("  {name:<width$}  {what}")
         }));
         lines
     }
 
-    /// The least advanced of the pair's handoffs that are not cancelled.
+    /// The state of the pair's least advanced handoff, ignoring cancelled ones if there are others.
     fn state_of(&self, pair: &PairProgress) -> HandoffState {
         let handoffs = self.latest.handoffs.iter();
         let ours = handoffs.filter(|one| one.source == pair.source && one.target == pair.target);
@@ -222,7 +222,7 @@ impl Tracker {
     }
 }
 
-/// What is known, two spaces between.
+/// Joins the fields that are present with two spaces.
 fn joined<const N: usize>(parts: [Option<String>; N]) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join("  ")
 }

@@ -1,4 +1,4 @@
-//! Pure. Which of the reasons that a cluster gives for waiting deserve to be told: those that last.
+//! Pure. Formats the reasons why a cluster is waiting, and filters out the short-lived ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -7,16 +7,16 @@ use rebalance::{Lost, Status};
 
 use crate::figures;
 
-/// A reason that goes away sooner, as while servers start, is not told.
+/// Reasons that clear sooner than this, as they do during startup, are not reported.
 const TOLD_AFTER: Duration = Duration::from_secs(3);
 
-/// The reasons of now, each with when it came up and whether it was told.
+/// The current reasons, each with the time it first appeared and whether it has been reported.
 #[derive(Debug, Default)]
 pub(crate) struct Reasons(BTreeMap<String, (Duration, bool)>);
 
 impl Reasons {
-    /// Takes in the reasons of now, and answers those to tell. Each is told once, unless it goes
-    /// away in between.
+    /// Records the current reasons and returns those to report. A reason is reported once, unless
+    /// it clears and comes back.
     pub(crate) fn observe(&mut self, now: Duration, reasons: &[String]) -> Vec<String> {
         self.0.retain(|known, _| reasons.contains(known));
         let mut to_tell = Vec::new();
@@ -31,23 +31,23 @@ impl Reasons {
     }
 }
 
-/// A reason as a line of its own.
+/// Formats a reason as a line, adding `waiting: ` unless it already has a prefix.
 pub(crate) fn line(reason: &str) -> String {
     let has_a_title = reason.starts_with("waiting") || reason.starts_with("lost: ");
     if has_a_title { reason.to_owned() } else { format!("waiting: {reason}") }
 }
 
-/// All that a cluster waits for: what its status says, and what a person has to decide.
+/// The reasons in the status, followed by the data losses that need a user's decision.
 pub(crate) fn of(status: &Status, url: &str) -> Vec<String> {
     let lost = status.lost.iter().map(|lost| lost_text(lost, url));
     status.reasons.iter().cloned().chain(lost).collect()
 }
 
-/// A loss, and the two ways out.
+/// Describes a lost volume and the two ways to recover.
 fn lost_text(lost: &Lost, url: &str) -> String {
     let (name, incarnation) = (&lost.server.name, lost.server.incarnation);
     format!(
-        "lost: the volume of {name} is gone, and {} of the keys with it; bring it back, or accept \
+        "lost: the volume of {name} is missing, with {} of the keys; restore it, or accept \
          the loss:\n  curl -X POST {url}/accept-data-loss \\\n    -d \
          '{{\"name\":\"{name}\",\"incarnation\":\"{incarnation}\"}}'",
         figures::percent(lost.share)
@@ -61,7 +61,7 @@ mod tests {
     use super::Reasons;
 
     #[test]
-    fn only_what_lasts_is_told_and_only_once() {
+    fn only_lasting_reasons_are_reported_and_only_once() {
         let mut reasons = Reasons::default();
         let mut at = |seconds, now: &[&str]| {
             let now: Vec<String> = now.iter().map(|text| (*text).to_owned()).collect();

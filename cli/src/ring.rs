@@ -1,4 +1,4 @@
-//! Shell. `ringkv ring`: how evenly a ring shares its points and keys.
+//! Shell. `ringkv ring`: shows how evenly the hash ring and the keys are spread over the shards.
 
 use clap::Args;
 use rebalance::Status;
@@ -10,36 +10,37 @@ use crate::failure::Failure;
 use crate::figures;
 use crate::options::{ClusterOptions, placement, server_count, virtual_nodes};
 
-/// Show how evenly a ring shares its keys
+/// Show how evenly keys are spread over the shards
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RingArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Compute a ring of this many shards, without a cluster
+    /// Simulate a ring with this many shards instead of querying a cluster
     #[arg(long = "shards", visible_alias = "nodes", value_name = "N")]
     #[arg(value_parser = server_count())]
     nodes: Option<u16>,
-    /// Its keys: key-0, key-1, …
+    /// Number of keys to simulate, named key-0, key-1 and so on
     #[arg(long, value_name = "N", default_value_t = 10_000, requires = "nodes")]
     keys: u64,
-    /// Its tokens: balanced or classic
+    /// Token placement to simulate: balanced or classic
     #[arg(long, default_value = "balanced", requires = "nodes", value_parser = placement)]
     placement: Placement,
-    /// Its tokens per server
+    /// Number of tokens (virtual nodes) per simulated shard
     #[arg(long, value_name = "N", default_value_t = 100, requires = "nodes")]
     #[arg(value_parser = virtual_nodes())]
     virtual_nodes: u16,
-    /// Print JSON: servers [name, arc_share, keys], max_over_mean, keys_max_over_mean
+    /// Print JSON with the fields servers (name, arc_share, keys), max_over_mean and
+    /// keys_max_over_mean
     #[arg(long)]
     json: bool,
 }
 
 const EXAMPLES: &str = "\
 Examples:
-  ringkv ring                                      the ring of the running cluster
-  ringkv ring --shards 5 --keys 10000                a computed one
-  ringkv ring --shards 5 --placement classic --json  plain MD5 tokens, for a script";
+  ringkv ring                                        show the running cluster
+  ringkv ring --shards 5 --keys 10000                simulate five shards
+  ringkv ring --shards 5 --placement classic --json  simulate plain MD5 tokens and print JSON";
 
 pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     let distribution = match args.nodes {
@@ -56,7 +57,7 @@ pub(crate) fn run(args: &RingArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The ring that a cluster of this many shards has if it is made at once.
+/// Builds the ring of a cluster that is created with this many shards, rather than scaled to it.
 fn computed(nodes: u16, placement: Placement, virtual_nodes: u16) -> Result<Ring, Failure> {
     let names: Vec<String> = (0..nodes).map(|index| format!("kv-{index}")).collect();
     let any_identity = "0".repeat(32);
@@ -65,7 +66,7 @@ fn computed(nodes: u16, placement: Placement, virtual_nodes: u16) -> Result<Ring
     document.and_then(|document| Ring::from_document(&document)).map_err(Failure::usage)
 }
 
-/// How evenly the servers of a cluster share the ring and the keys now.
+/// The current distribution of the ring and the keys in a running cluster.
 fn distribution(status: &Status) -> Distribution {
     let servers = status.servers.iter();
     let shares = servers.clone().map(|server| ServerShare {
@@ -99,7 +100,7 @@ fn text(distribution: &Distribution) -> String {
         .collect();
     format!(
         "{}\nmax/mean  {:.4} of the ring, {:.4} of the keys\n",
-        figures::table(&["server", "arc share", "keys"], &rows),
+        figures::table(&["shard", "ring share", "keys"], &rows),
         distribution.max_over_mean,
         distribution.keys_max_over_mean,
     )

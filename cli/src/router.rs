@@ -1,4 +1,4 @@
-//! Shell. `ringkv router`: what clients talk to.
+//! Shell. `ringkv router`: runs a router, which forwards client commands to the shards.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -12,41 +12,42 @@ use crate::failure::Failure;
 use crate::logging;
 use crate::options::{AccessOptions, ClusterName, ProcessOptions};
 
-/// Run a router, which clients connect to
+/// Run a router, which forwards client commands to the shards
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct RouterArgs {
-    /// Address for Redis clients
+    /// Listen address for Redis clients
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:6379")]
     resp: SocketAddr,
-    /// Address for HTTP
+    /// Listen address for the HTTP API, health checks and metrics
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:5000")]
     http: SocketAddr,
-    /// Source of the ring and the servers' addresses
+    /// Coordinator that provides the hash ring and the shard addresses
     #[arg(long, value_name = "URL", required_unless_present = "kubernetes")]
     coordinator: Option<String>,
-    /// The same from a KvCluster
+    /// KvCluster to watch instead of a coordinator
     #[arg(long, value_name = "NAMESPACE/NAME", conflicts_with = "coordinator")]
     kubernetes: Option<ClusterName>,
-    /// Threads for commands [default: one per processor]
+    /// Number of worker threads [default: one per CPU]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     threads: Option<u16>,
-    /// Redis clients at a time
+    /// Maximum number of connected Redis clients
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     max_clients: usize,
-    /// Memory for waiting commands and unread answers; beyond it the largest client goes
+    /// Memory limit for all client buffers; when exceeded, the largest client is disconnected
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 30)]
     max_clients_bytes: usize,
-    /// Longest value; servers have their own bound
+    /// Maximum size of a value; shards enforce their own limit too
     #[arg(long, value_name = "BYTES", default_value_t = 16 << 20)]
     max_value_bytes: usize,
-    /// Longest wait for a server to connect or answer
+    /// Timeout for connecting to a shard and for its replies
     #[arg(long, value_name = "MS", default_value_t = 5_000)]
     server_wait_ms: u64,
-    /// Longest wait of a command for moving data
+    /// How long a command may wait while its key is being moved
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
     refusal_wait_ms: u64,
-    /// Time that new clients are taken after SIGTERM, while /readyz fails; a second SIGTERM ends it
+    /// How long to keep accepting clients after SIGTERM while /readyz fails; a second SIGTERM ends
+    /// the delay
     #[arg(long, value_name = "MS", default_value_t = 0)]
     drain_delay_ms: u64,
     #[command(flatten)]
@@ -69,7 +70,7 @@ pub(crate) fn run(args: RouterArgs) -> Result<(), Failure> {
     router::run(config, exit_with_stdin).map_err(Failure::of_process)
 }
 
-/// As [`run`], as a part of a process, until `stopped`.
+/// Runs a router inside this process until `stopped` completes.
 pub(crate) fn run_part(
     args: RouterArgs,
     threads: &LocalPoolHandle,

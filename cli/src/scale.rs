@@ -1,4 +1,4 @@
-//! Shell. `ringkv scale`: changes the number of servers and shows the change to its end.
+//! Shell. `ringkv scale`: changes the number of shards and follows the rebalance.
 
 use clap::Args;
 use rebalance::{Change, Status};
@@ -11,19 +11,19 @@ use crate::figures;
 use crate::follow::follow;
 use crate::options::{ClusterOptions, server_count};
 
-/// Change the number of servers
+/// Change the number of shards
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct ScaleArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Servers to have; the newest leave first
+    /// Desired number of shards; the newest are removed first
     #[arg(value_name = "N", value_parser = server_count())]
     servers: u16,
-    /// Do not wait for the data to move
+    /// Return without waiting for the rebalance to finish
     #[arg(long)]
     no_wait: bool,
-    /// Print JSON: from, to, joining, leaving
+    /// Print JSON with the fields from, to, joining and leaving
     #[arg(long)]
     json: bool,
 }
@@ -33,9 +33,9 @@ Examples:
   ringkv scale 5
   ringkv scale 3 --no-wait && ringkv status
 
-Stopping this command does not stop the change.
+The rebalance continues if you interrupt this command.
 
-Over HTTP:
+HTTP API:
   curl -X POST localhost:5000/scale -d '{\"servers\": 5}'
   curl -X POST localhost:5000/add-server
   curl -X POST localhost:5000/remove-server -d '{\"name\": \"kv-1\"}'";
@@ -53,9 +53,9 @@ async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
     }
     let wanted = usize::from(args.servers);
     let other = |status: &Status| {
-        let servers = figures::of(status.servers.len() as u64, "server");
+        let servers = figures::of(status.servers.len() as u64, "shard");
         Some(format!(
-            "the cluster came to rest with {servers}, not {wanted}: something else changed it too"
+            "the cluster settled at {servers} instead of {wanted} because of a concurrent change"
         ))
     };
     follow(&client, |status| status.servers.len() == wanted, other).await
@@ -63,8 +63,8 @@ async fn scale(args: &ScaleArgs) -> Result<(), Failure> {
 
 fn text(change: &Change) -> String {
     if change.joining.is_empty() && change.leaving.is_empty() {
-        let servers = figures::of(change.to.len() as u64, "server");
-        return format!("the cluster has {servers}, or is on its way there\n");
+        let servers = figures::of(change.to.len() as u64, "shard");
+        return format!("the cluster already has, or is scaling to, {servers}\n");
     }
     let names = [("adding", &change.joining), ("removing", &change.leaving)];
     cluster_api::change_text(change.from.len(), change.to.len(), names)

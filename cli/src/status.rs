@@ -1,4 +1,4 @@
-//! Shell. `ringkv status`: the servers, what they hold, and what moves.
+//! Shell. `ringkv status`: shows the shards, their data, and any rebalance in progress.
 
 use clap::Args;
 use rebalance::Status;
@@ -13,13 +13,14 @@ use crate::options::ClusterOptions;
 use crate::progress::Tracker;
 use crate::reasons;
 
-/// Show servers, their data, and what moves
+/// Show the shards, their data, and any rebalance in progress
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub(crate) struct StatusArgs {
     #[command(flatten)]
     cluster: ClusterOptions,
-    /// Print JSON: epoch, state, reasons, servers, rebalance, last_rebalance, lost, router
+    /// Print JSON with the fields epoch, state, reasons, servers, rebalance, last_rebalance, lost
+    /// and router
     #[arg(long)]
     json: bool,
 }
@@ -39,10 +40,10 @@ pub(crate) fn run(args: &StatusArgs) -> Result<(), Failure> {
 }
 
 fn text(status: &Status, url: &str) -> String {
-    let mut header = vec!["server", "address", "role", "ready", "keys", "bytes", "arc share"];
+    let mut header = vec!["shard", "address", "role", "ready", "keys", "bytes", "ring share"];
     let has_copies = status.servers.iter().any(|server| server.copies.is_some());
     if has_copies {
-        header.extend(["copies", "leader", "hosts"]);
+        header.extend(["replicas", "leader", "hosts"]);
     }
     let rows: Vec<Vec<String>> = status
         .servers
@@ -74,9 +75,9 @@ fn text(status: &Status, url: &str) -> String {
         "{}\nepoch {}, {}, {}{}\n",
         figures::table(&header, &rows),
         status.epoch,
-        figures::of(status.servers.len() as u64, "server"),
+        figures::of(status.servers.len() as u64, "shard"),
         figures::of(keys, "key"),
-        if status.rebalance.is_some() { " (an estimate while they move)" } else { "" },
+        if status.rebalance.is_some() { " (estimated during the rebalance)" } else { "" },
     );
     if let Some(rebalance) = &status.rebalance {
         let tracker = Tracker::new(std::time::Duration::ZERO, rebalance);
@@ -108,7 +109,7 @@ mod tests {
     use super::text;
 
     #[test]
-    fn the_table_says_what_moves_and_what_is_waited_for() {
+    fn the_output_shows_shards_progress_and_reasons_for_waiting() {
         let server = |name: &str, role, keys| ServerStatus {
             name: name.into(),
             address: (role == ServerRole::Member).then(|| "127.0.0.1:7001".into()),
@@ -139,7 +140,7 @@ mod tests {
                 server("kv-1", ServerRole::Joining, 0),
             ],
             rebalance: Some(rebalance),
-            reasons: vec!["kv-1 does not answer".into()],
+            reasons: vec!["kv-1 is unreachable".into()],
             lost: vec![Lost {
                 server: Server { name: "kv-2".into(), incarnation: Incarnation(10) },
                 share: 0.25,
@@ -150,17 +151,17 @@ mod tests {
         assert_eq!(
             text(&status, "http://localhost:5000"),
             "\
-server         address     role  ready   keys    bytes  arc share
-kv-0    127.0.0.1:7001   member    yes  1,200  1.2 MiB    50.00 %
-kv-1                 -  joining     no      0      0 B    50.00 %
+shard         address     role  ready   keys    bytes  ring share
+kv-0   127.0.0.1:7001   member    yes  1,200  1.2 MiB     50.00 %
+kv-1                -  joining     no      0      0 B     50.00 %
 
-epoch 7, 2 servers, 1,200 keys (an estimate while they move)
-rebalance 1 -> 2 servers: 10/40 keys  10 B  handoffs 0/0
+epoch 7, 2 shards, 1,200 keys (estimated during the rebalance)
+rebalance 1 -> 2 shards: 10/40 keys  10 B  handoffs 0/0
   kv-0 -> kv-1  10/40 keys  10 B  done
 kv-0: a file cannot be read
-waiting: kv-1 does not answer
-lost: the volume of kv-2 is gone, and 25.00 % of the keys with it; \
-bring it back, or accept the loss:
+waiting: kv-1 is unreachable
+lost: the volume of kv-2 is missing, with 25.00 % of the keys; \
+restore it, or accept the loss:
   curl -X POST http://localhost:5000/accept-data-loss \\
     -d '{\"name\":\"kv-2\",\"incarnation\":\"0000000000000000000000000000000a\"}'
 "

@@ -1,4 +1,4 @@
-//! Shell. Local clusters that last for one run.
+//! Shell. A temporary local cluster for one benchmark run.
 
 use std::fs::{self, File};
 use std::process::{ExitStatus, Stdio};
@@ -16,15 +16,15 @@ use crate::failure::Failure;
 use crate::local::free_ports;
 use crate::options::Durability;
 
-/// How long a cluster may take to serve.
+/// How long the cluster may take to become ready.
 const MAX_READY: Duration = Duration::from_secs(120);
-/// How long one may take to end before it is killed.
+/// How long the cluster may take to shut down before it is killed.
 const MAX_END: Duration = Duration::from_secs(20);
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// How much of what a cluster printed is shown where it fails.
+/// Number of trailing output lines to show if the cluster fails.
 const LINES_SHOWN: usize = 20;
 
-/// A running cluster, which is one process. Dropped, it ends, and its data is gone.
+/// A running `ringkv local` process. Dropping it kills the process and deletes its data.
 pub(super) struct Cluster {
     process: Child,
     directory: TempDir,
@@ -32,7 +32,7 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// Starts a cluster of so many servers and waits until all of it serves.
+    /// Starts a cluster and waits until all of its shards are ready.
     pub(super) async fn start(
         servers: u16,
         durability: Option<Durability>,
@@ -54,8 +54,8 @@ impl Cluster {
         };
         tokio::select! {
             () = serves => Ok(cluster),
-            status = cluster.process.wait() => Err(cluster.failed("ended", status.ok())),
-            () = sleep(MAX_READY) => Err(cluster.failed("does not serve in time", None)),
+            status = cluster.process.wait() => Err(cluster.failed("exited", status.ok())),
+            () = sleep(MAX_READY) => Err(cluster.failed("did not become ready in time", None)),
         }
     }
 
@@ -67,11 +67,11 @@ impl Cluster {
     ) -> Result<Self, Failure> {
         let directory = tempfile::Builder::new().prefix("ringkv-bench-").tempdir();
         let directory =
-            directory.context("make a temporary directory").map_err(Failure::storage)?;
+            directory.context("cannot create a temporary directory").map_err(Failure::storage)?;
         let output = File::create(directory.path().join("output"))
-            .context("make a file for what the cluster prints")
+            .context("cannot create the output file")
             .map_err(Failure::storage)?;
-        let mut command = Command::from(shell::program::command().context("find this program")?);
+        let mut command = Command::from(shell::program::command().context("cannot locate ringkv")?);
         command
             .arg("local")
             .arg("--data")
@@ -79,31 +79,31 @@ impl Cluster {
             .args([format!("--shards={servers}"), format!("--resp-port={resp}")])
             .arg(format!("--http-port={http}"))
             .args(durability.map(|durability| format!("--durability={}", durability.as_str())))
-            // Ctrl-C at the terminal is for this process, which ends the cluster by itself.
+            // Keep Ctrl-C from reaching the child, because this process stops it.
             .process_group(0)
             .stdin(Stdio::null())
-            .stdout(output.try_clone().context("share the file")?)
+            .stdout(output.try_clone().context("cannot share the output file")?)
             .stderr(output);
-        let process = command.spawn().context("start a local cluster")?;
+        let process = command.spawn().context("cannot start a local cluster")?;
         Ok(Self { process, directory, resp })
     }
 
-    /// Where clients connect.
+    /// The address for Redis clients.
     pub(super) fn resp(&self) -> String {
         format!("127.0.0.1:{}", self.resp)
     }
 
-    /// Ends it in order and removes its data.
+    /// Shuts the cluster down gracefully and deletes its data.
     pub(super) async fn stop(mut self) -> Result<(), Failure> {
         let pid = self.process.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
         if let Some(pid) = pid {
-            // What has ended needs no signal.
+            // This fails harmlessly if the process has already exited.
             let _ = kill_process(pid, Signal::TERM);
         }
         match timeout(MAX_END, self.process.wait()).await {
             Ok(Ok(status)) if status.success() => Ok(()),
-            Ok(status) => Err(self.failed("did not end well", status.ok())),
-            Err(_) => Err(self.failed("does not end", None)),
+            Ok(status) => Err(self.failed("did not shut down cleanly", status.ok())),
+            Err(_) => Err(self.failed("did not shut down in time", None)),
         }
     }
 
@@ -113,12 +113,12 @@ impl Cluster {
         let lines: Vec<&str> = text.lines().collect();
         let last = lines.get(lines.len().saturating_sub(LINES_SHOWN)..).unwrap_or_default();
         let last = last.join("\n");
-        Failure::unavailable(format!("the local cluster {what}{status}; it said:\n{last}"))
+        Failure::unavailable(format!("the local cluster {what}{status}; its output was:\n{last}"))
     }
 }
 
 impl Drop for Cluster {
-    /// Nobody needs its data any more.
+    /// Kills the process without a graceful shutdown, since its data is about to be deleted.
     fn drop(&mut self) {
         let _ = self.process.start_kill();
         while self.process.try_wait().is_ok_and(|status| status.is_none()) {

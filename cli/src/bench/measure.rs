@@ -1,4 +1,4 @@
-//! Shell. All runs of one command: each point of the sweep, each repetition.
+//! Shell. Runs a benchmark for every point of a sweep and every repetition.
 
 use std::cell::RefCell;
 use std::fs::{self, OpenOptions};
@@ -20,52 +20,52 @@ use crate::bars::Console;
 use crate::failure::Failure;
 use crate::options::Durability;
 
-/// See [`super::BenchArgs`].
+/// The options of a benchmark run.
 #[derive(Debug, Args)]
 pub(super) struct RunArgs {
     #[command(flatten)]
     plan: Plan,
-    /// Measure each value of clients, requests, mix, pipeline, value-size, rate, or servers (new
-    /// local clusters)
+    /// Run once for each value of a variable: clients, requests, mix, pipeline, value-size, rate,
+    /// or servers (the shard count of a temporary local cluster)
     #[arg(long, value_name = "VARIABLE=A,B,…")]
     sweep: Option<String>,
-    /// Runs of each value
+    /// Number of runs for each value
     #[arg(long, value_name = "N", default_value_t = 1)]
     #[arg(value_parser = clap::value_parser!(u32).range(1..=MAX_REPETITIONS))]
     repeat: u32,
-    /// Of the clusters of --sweep servers: always or everysec [default: always]
+    /// Durability of the clusters that --sweep servers starts: always or everysec [default: always]
     #[arg(long, value_enum, hide_possible_values = true)]
     durability: Option<Durability>,
-    /// Append conditions and results of each run
+    /// Append the parameters and results of each run to this CSV file
     #[arg(long, value_name = "FILE")]
     csv: Option<PathBuf>,
-    /// Print JSON
+    /// Print the results as JSON
     #[arg(long)]
     json: bool,
-    /// Write throughput and latency over time as CSV
+    /// Write throughput and latency over time to this CSV file
     #[arg(long, value_name = "FILE", conflicts_with_all = ["sweep", "repeat"])]
     timeline: Option<PathBuf>,
-    /// Interval of the timeline
+    /// Sampling interval of the timeline
     #[arg(long, value_name = "MS", default_value_t = 100, requires = "timeline")]
     interval: u64,
-    /// Mark in the timeline when this cluster moves data
+    /// Mark the rebalances of this cluster in the timeline
     #[arg(long, value_name = "URL", requires = "timeline")]
     watch_rebalance: Option<String>,
 }
 
-/// More say nothing new.
+/// Upper limit of `--repeat`.
 const MAX_REPETITIONS: i64 = 100;
 
-/// One run in the JSON answer.
+/// One run in the JSON output.
 #[derive(Debug, Serialize)]
 struct Run {
-    /// As in the CSV.
+    /// The row that is also written to the CSV file.
     run: Row,
-    /// The whole result.
+    /// The detailed result.
     result: Outcome,
 }
 
-/// Measures, writes and shows everything that was asked for.
+/// Performs all requested runs, then writes and prints their results.
 pub(super) async fn all(args: &RunArgs) -> Result<(), Failure> {
     let interval = args.timeline.is_some().then(|| Duration::from_millis(args.interval));
     let plan = Plan { interval, ..args.plan.clone() };
@@ -74,7 +74,7 @@ pub(super) async fn all(args: &RunArgs) -> Result<(), Failure> {
         None => ("", vec![Point { value: String::new(), plan }]),
     };
     if args.durability.is_some() && variable != "servers" {
-        return Err(Failure::usage("--durability is for the clusters of --sweep servers"));
+        return Err(Failure::usage("--durability requires --sweep servers"));
     }
     for point in &points {
         point.plan.validate().map_err(failure)?;
@@ -90,7 +90,7 @@ pub(super) async fn all(args: &RunArgs) -> Result<(), Failure> {
     }
     let violations: u64 = runs.iter().map(|run| run.result.violations).sum();
     if violations > 0 {
-        return Err(Failure::other(format!("--verify found {violations} wrong answers")));
+        return Err(Failure::other(format!("--verify found {violations} incorrect replies")));
     }
     Ok(())
 }
@@ -107,7 +107,7 @@ async fn measure(
     if args.repeat > 1 {
         title.push_str(&format!(", {repetition}/{}", args.repeat));
     }
-    // Each run has a cluster of its own: none finds the keys of another.
+    // Each run gets a new cluster, so that it does not see the keys of an earlier run.
     let result = match plan.servers {
         Some(servers) => {
             let cluster = Cluster::start(servers, args.durability).await?;
@@ -138,7 +138,7 @@ async fn measure(
     Ok(Run { run: row, result })
 }
 
-/// One run, with what shows its progress and what looks at the cluster.
+/// Performs one run while displaying its progress and watching for rebalances.
 async fn run(args: &RunArgs, plan: &Plan, title: &str) -> Result<Outcome, Failure> {
     let clock = SystemClock::new();
     let progress = Arc::new(Progress::default());

@@ -1,14 +1,14 @@
-//! Pure. The result of a run as people read it.
+//! Pure. Formats benchmark results for the console.
 
 use bench::{Latency, Outcome, Row};
 
 use crate::figures;
 
-/// One run.
+/// Formats the result of one run.
 pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
     let mut text = format!("{}\n", bench::caption::of_row(row));
     text.push_str(&format!(
-        "{} in {:.2} s: {} a second; {} sent, {} received\n\n",
+        "{} in {:.2} s: {} per second; {} sent, {} received\n\n",
         figures::of(outcome.operations, "operation"),
         outcome.elapsed_s,
         whole(outcome.throughput),
@@ -23,8 +23,8 @@ pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
     }
     text.push_str(&figures::table(&header, &rows));
     text.push_str(match row.rate {
-        Some(_) => "latency counts from when a request was meant to be sent\n",
-        None => "latency counts from when a request was sent (closed loop)\n",
+        Some(_) => "latency is measured from when a request was scheduled (open loop)\n",
+        None => "latency is measured from when a request was sent (closed loop)\n",
     });
     if outcome.errors > 0 {
         let kinds = outcome.error_kinds.iter();
@@ -39,18 +39,18 @@ pub(super) fn run(row: &Row, outcome: &Outcome) -> String {
 
 fn verdict(outcome: &Outcome) -> String {
     if outcome.violations == 0 {
-        return "verified: every answer was right\n".to_owned();
+        return "verified: all replies were correct\n".to_owned();
     }
     let kinds = outcome.violation_kinds.iter();
     let kinds: Vec<String> = kinds.map(|(kind, count)| format!("{kind} {count}")).collect();
-    let mut text = format!("WRONG ANSWERS: {} ({})\n", outcome.violations, kinds.join(", "));
+    let mut text = format!("INCORRECT REPLIES: {} ({})\n", outcome.violations, kinds.join(", "));
     for example in &outcome.violation_examples {
         text.push_str(&format!("  {example}\n"));
     }
     text
 }
 
-/// All runs of a sweep, a line each.
+/// Formats a sweep as a table with one row per run.
 pub(super) fn sweep<'a>(rows: impl Iterator<Item = &'a Row> + Clone) -> String {
     let varied = rows.clone().next().map_or("", |row| row.sweep.as_str());
     let first = if varied.is_empty() { "run" } else { varied };
@@ -84,7 +84,7 @@ fn cells(name: &str, latency: &Latency) -> Vec<String> {
     cells
 }
 
-/// A rate without its fraction.
+/// Formats a rate, rounded to an integer.
 fn whole(rate: f64) -> String {
     figures::count(rate.round() as u64)
 }
@@ -131,28 +131,28 @@ mod tests {
     }
 
     #[test]
-    fn a_run_is_a_table_with_what_went_wrong_below() {
+    fn a_run_is_a_table_followed_by_errors_and_violations() {
         assert_eq!(
             run(&row(), &outcome()),
             "\
 127.0.0.1:6379 · 0 clients · pipeline 0 · values of 0 B · 0 keys (uniform) · mix mixed · \
 closed loop · 1200 requests · 0 cores · ringkv 0.1.0 · 2026-11-28
-1,200 operations in 0.01 s: 100,000 a second; 2.0 KiB sent, 1000 B received
+1,200 operations in 0.01 s: 100,000 per second; 2.0 KiB sent, 1000 B received
 
 latency in µs  operations   min  p50  p90  p99  p99.9     max
 get                   600  20.1  0.0  0.0  0.0    0.0  1234.5
 set                   600  20.1  0.0  0.0  0.0    0.0  1234.5
 all                 1,200  20.1  0.0  0.0  0.0    0.0  1234.5
-latency counts from when a request was sent (closed loop)
+latency is measured from when a request was sent (closed loop)
 ERRORS: 3 (MOVED 2, connection 1)
-WRONG ANSWERS: 1 (stale 1)
+INCORRECT REPLIES: 1 (stale 1)
   stale: get key:000000000001: x
 "
         );
     }
 
     #[test]
-    fn a_sweep_is_a_line_for_each_run() {
+    fn a_sweep_has_one_row_per_run() {
         let row = Row {
             sweep: "clients".into(),
             point: "5".into(),

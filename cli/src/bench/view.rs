@@ -1,4 +1,4 @@
-//! Shell. Shows how far a run is: a bar on a terminal, a line now and then elsewhere.
+//! Shell. Shows benchmark progress as a bar on a terminal, or as periodic lines otherwise.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -10,11 +10,11 @@ use crate::bars::Console;
 use crate::figures;
 
 const DRAW_EVERY: Duration = Duration::from_millis(200);
-/// Between two lines where there is no terminal.
+/// Time between progress lines when standard error is not a terminal.
 const LINE_EVERY: Duration = Duration::from_secs(10);
 const TEMPLATE: &str = "{prefix} [{bar:30}] {wide_msg}";
 
-/// Shows the progress until it is dropped. Then nothing is left on the terminal.
+/// Displays progress until the future is dropped, which clears the bar.
 pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infallible {
     let console = Console::new();
     let bar = console.is_terminal().then(|| console.bar(TEMPLATE).with_prefix(title.to_owned()));
@@ -29,12 +29,12 @@ pub(super) async fn show(title: &str, plan: &Plan, progress: &Progress) -> Infal
         let elapsed = millis(began.1.elapsed());
         let (doing, done, all) = match (phase, plan.seconds) {
             (Phase::Connecting, _) => ("connecting", 0, 1),
-            (Phase::Preloading, _) => ("writing all keys", answers, plan.keys),
+            (Phase::Preloading, _) => ("preloading keys", answers, plan.keys),
             (Phase::WarmingUp, _) => ("warming up", elapsed, millis(plan.warmup_seconds)),
             (Phase::Measuring, Some(time)) => ("measuring", elapsed, millis(time)),
             (Phase::Measuring, None) => ("measuring", answers, plan.requests),
         };
-        let text = format!("{doing}: {} answers", figures::count(answers));
+        let text = format!("{doing}: {} replies", figures::count(answers));
         match &bar {
             Some(bar) => {
                 bar.set_length(all);

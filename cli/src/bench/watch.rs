@@ -1,4 +1,4 @@
-//! Shell. Looks at a cluster while it is measured: when handoffs are under way.
+//! Shell. Polls a cluster during a benchmark, to record when handoffs are in progress.
 
 use std::cell::RefCell;
 use std::convert::Infallible;
@@ -12,11 +12,11 @@ use crate::failure::Failure;
 use crate::options::ClusterOptions;
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// The most changes that are remembered; later ones are not in the timeline.
+/// Maximum number of recorded changes. Later changes are left out of the timeline.
 const MAX_CHANGES: usize = 100_000;
 const PATH: &str = "/status?count=false";
 
-/// The cluster to look at, which is there.
+/// Creates a client for the cluster to watch, and checks that the cluster responds.
 pub(super) async fn find(url: &str, password: Option<&Path>) -> Result<ClusterClient, Failure> {
     let password_file = password.map(Path::to_path_buf);
     let client = ClusterClient::of(&ClusterOptions { url: url.to_owned(), password_file })?;
@@ -24,7 +24,7 @@ pub(super) async fn find(url: &str, password: Option<&Path>) -> Result<ClusterCl
     Ok(client)
 }
 
-/// Notes each change of the number of handoffs under way, if there is a cluster.
+/// Records each change in the number of active handoffs. Does nothing if there is no cluster.
 pub(super) async fn look(
     cluster: Option<&ClusterClient>,
     clock: SystemClock,
@@ -34,13 +34,13 @@ pub(super) async fn look(
     let mut before = 0;
     loop {
         let asked = clock.monotonic();
-        // A coordinator that is started again in the middle says nothing for a while.
+        // Ignore errors, because the coordinator may be restarting.
         if let Ok(whole) = cluster.status(PATH).await {
             let handoffs = whole.status.rebalance.iter().flat_map(|rebalance| &rebalance.handoffs);
             let now = handoffs.filter(|handoff| !handoff.state.is_over()).count() as u64;
             let mut seen = seen.borrow_mut();
             if now != before && seen.len() < MAX_CHANGES {
-                // Began or ended between the asking and the answer: the wider span is told.
+                // The change happened during the request. Pick the time that widens the span.
                 seen.push((if now > before { asked } else { clock.monotonic() }, now));
                 before = now;
             }

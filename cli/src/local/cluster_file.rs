@@ -1,5 +1,5 @@
-//! Pure. What `ringkv local` keeps about its cluster in DIR/cluster.json: which servers there are,
-//! where they listen, which are wanted in the ring, and the options that they run with.
+//! Pure. The format of DIR/cluster.json, in which `ringkv local` stores its hosts, their ports, the
+//! desired shards and the saved options.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -12,15 +12,16 @@ use shard_api::CopyPorts;
 use super::limits::Limits;
 use crate::options::Durability;
 
-/// The version of the JSON form of a cluster without a password.
+/// The format version of an unreplicated cluster without a password.
 pub(super) const CLUSTER_FORMAT: u32 = 1;
-/// That of a cluster with one. Releases without passwords refuse it, instead of serving everyone.
+/// The format version of a cluster with a password. Releases without password support refuse it,
+/// instead of serving without authentication.
 const PASSWORD_FORMAT: u32 = 2;
 /// The version of a cluster whose hosts may hold replicas. Releases that recorded replica groups in
 /// this file refuse it, instead of mistaking the shards for unreplicated ones.
 const HOSTS_FORMAT: u32 = 3;
 
-/// The file's content.
+/// The contents of cluster.json.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClusterFile {
     pub(super) format: u32,
@@ -31,7 +32,7 @@ pub(super) struct ClusterFile {
     pub(super) placement: Placement,
     pub(super) virtual_nodes: u16,
     pub(super) max_bytes_per_second: Option<u64>,
-    /// How many copies each server shall have.
+    /// The desired replication factor.
     #[serde(default = "one", skip_serializing_if = "is_one")]
     pub(super) copies: u16,
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -41,13 +42,13 @@ pub(super) struct ClusterFile {
     pub(super) last_group: Option<u64>,
     #[serde(flatten)]
     pub(super) limits: Limits,
-    /// Kept, so that a start without the option does not open the cluster to everyone.
+    /// Saved so that a restart without the option does not disable authentication.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) password_file: Option<PathBuf>,
-    /// The servers that shall be in the ring, as of the last accepted change. The ring document
-    /// follows it as soon as the servers can.
+    /// The desired shards, as of the last accepted change. The ring document converges to this
+    /// list.
     pub(super) wanted: Vec<String>,
-    /// Every server that has a process and a directory.
+    /// Every host that has a process and a directory.
     pub(super) servers: Vec<ServerEntry>,
 }
 
@@ -72,7 +73,7 @@ pub(super) struct ServerEntry {
     /// Present only until the directory has been converted from format 1 or 2.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) group: Option<LegacyGroup>,
-    /// It has retired, and its directory is being deleted.
+    /// Whether the host has been retired and its directory is being deleted.
     #[serde(default)]
     pub(super) removing: bool,
 }
@@ -83,13 +84,13 @@ pub(super) struct LegacyGroup {
     pub(super) id: u64,
     /// The ports of each replica, by host.
     pub(super) copies: BTreeMap<String, CopyPorts>,
-    /// If not, the group has one replica, in whose directory it has yet to be bootstrapped.
+    /// If false, the group has a single replica and has not been bootstrapped yet.
     pub(super) is_founded: bool,
     /// Whether the shard is new, and has never been given keys.
     pub(super) is_withheld: bool,
 }
 
-/// The ports of a server, all on the loopback address; 0 before they are chosen.
+/// The loopback ports of a host. They are 0 until they are allocated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Ports {
     pub(super) resp: u16,
@@ -103,25 +104,26 @@ impl Ports {
     }
 }
 
-/// A file that cannot be used.
+/// The reason why cluster.json cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum ClusterFileError {
     #[error(
-        "it is not readable: {0}; restore it from a copy: it holds the cluster's id (ring.json has \
-         it too), ports and servers"
+        "the file is not readable: {0}; restore it from a backup, because it holds the cluster ID \
+         (also in ring.json), the ports and the list of shards"
     )]
     Unreadable(String),
     #[error(
-        "it has format {0}, this version of ringkv reads up to {HOSTS_FORMAT}: \
-         start the version that wrote it"
+        "the file has format {0}, but this version of ringkv only reads up to {HOSTS_FORMAT}; \
+         use the version that wrote it"
     )]
     UnknownFormat(u32),
-    #[error("it wants no server, or names one twice")]
+    #[error("the file lists no shards, or lists a shard twice")]
     Servers,
 }
 
 impl ClusterFile {
-    /// Reads the JSON form: the format first, so that a later one is named as such.
+    /// Parses the file. The format version is checked before the other fields, so that a newer
+    /// format gets its own error.
     pub(super) fn from_json(json: &[u8]) -> Result<Self, ClusterFileError> {
         #[derive(Deserialize)]
         struct Head {
@@ -131,7 +133,7 @@ impl ClusterFile {
         let text = shell::text::decode(json);
         let json = text.as_bytes();
         if !ring::is_whole(json) {
-            return Err(ClusterFileError::Unreadable("it is not as it was written".to_owned()));
+            return Err(ClusterFileError::Unreadable("checksum mismatch".to_owned()));
         }
         let head: Head = serde_json::from_slice(json).map_err(unreadable)?;
         if !(CLUSTER_FORMAT..=HOSTS_FORMAT).contains(&head.format) {
@@ -145,12 +147,12 @@ impl ClusterFile {
         Ok(file)
     }
 
-    /// The same cluster with this password file, or without one.
+    /// Sets or clears the password file, and updates the format version.
     pub(super) fn with_password_file(self, password_file: Option<PathBuf>) -> Self {
         Self { password_file, ..self }.with_oldest_format()
     }
 
-    /// The same cluster in the oldest format that no earlier release would misread.
+    /// Selects the oldest format version that no earlier release would misread.
     pub(super) fn with_oldest_format(self) -> Self {
         let format = match &self.password_file {
             _ if self.is_replicated() => HOSTS_FORMAT,
@@ -167,7 +169,7 @@ impl ClusterFile {
         self.copies > 1 || self.last_group.is_some() || self.servers.iter().any(has_replicas)
     }
 
-    /// The entry of that name, made where there is none.
+    /// Returns the entry with this name, creating it if necessary.
     pub(super) fn server_mut(&mut self, name: &str) -> &mut ServerEntry {
         let index = match self.servers.iter().position(|entry| entry.name == name) {
             Some(index) => index,
@@ -198,8 +200,8 @@ impl ClusterFile {
     }
 }
 
-/// What else lies in DIR, or has a log in DIR/logs; in lower case, as some file systems take no
-/// notice of case.
+/// Names that are already used in DIR or DIR/logs. They are in lower case because some file systems
+/// are case-insensitive.
 const OTHER_FILES: [&str; 8] = [
     "lock",
     "logs",
@@ -210,36 +212,36 @@ const OTHER_FILES: [&str; 8] = [
     "ring.next",
     "router",
 ];
-/// So that the names of its directory and its logs are short enough for any file system.
+/// Keeps the names of a shard's directory and logs short enough for any file system.
 const MAX_NAME_BYTES: usize = 128;
 
-/// Why a server cannot have this name here: its directory and its log would be something else.
+/// Checks that a shard name is usable for a directory and a log file, and causes no collision.
 pub(super) fn check_name(name: &str, servers: &[ServerEntry]) -> Result<(), String> {
     let lower = name.to_ascii_lowercase();
     let mut others = servers.iter().filter(|entry| entry.name != name);
     if OTHER_FILES.contains(&lower.as_str()) {
-        Err(format!("{name} is what a file of the cluster is called; choose another name"))
+        Err(format!("{name} is reserved for a file of the cluster; choose another name"))
     } else if name.len() > MAX_NAME_BYTES {
-        Err(format!("a server's name has at most {MAX_NAME_BYTES} bytes here"))
+        Err(format!("shard names in a local cluster are limited to {MAX_NAME_BYTES} bytes"))
     } else if let Some(other) = others.find(|entry| entry.name.eq_ignore_ascii_case(name)) {
-        Err(format!("{name} differs from {} in case only; choose another name", other.name))
+        Err(format!("{name} differs from {} only in case; choose another name", other.name))
     } else {
         Ok(())
     }
 }
 
-/// Why so many servers cannot have so many copies each.
+/// Checks that there are enough shards, and therefore hosts, for the replication factor.
 pub(super) fn check_hosts(n_servers: usize, copies: u16) -> Result<(), String> {
     if copies == 1 || n_servers >= usize::from(copies) {
         return Ok(());
     }
     Err(format!(
-        "{copies} copies need {copies} servers at least, not {n_servers}: each copy is on the host \
-         of another server"
+        "replication factor {copies} needs at least {copies} shards, not {n_servers}, because each \
+         replica needs a different host"
     ))
 }
 
-/// The names of the first servers of a cluster.
+/// The shard names of a new cluster.
 pub(super) fn first_names(count: u16) -> Vec<String> {
     (0..count).map(|index| format!("kv-{index}")).collect()
 }
@@ -250,18 +252,18 @@ mod tests {
 
     use super::*;
 
-    /// A file of format 1 as it was first written; readers of all later versions read it.
+    /// A file in format 1, which all later versions must be able to read.
     const FIXTURE: &str = include_str!("../../fixtures/cluster-1.json");
 
     impl ClusterFile {
-        /// Two servers, of which one has ports and one is being removed.
+        /// A cluster of two shards: one has ports, and the other is being removed.
         pub(in crate::local) fn example() -> Self {
             Self::from_json(FIXTURE.as_bytes()).expect("readable")
         }
     }
 
     #[test]
-    fn entries_are_made_once() {
+    fn an_existing_entry_is_reused() {
         let mut cluster = ClusterFile::example();
         assert_eq!(cluster.server_mut("kv-0").ports.peer, 13);
         assert_eq!(cluster.servers.len(), 2);
@@ -270,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_called_like_nothing_else_in_the_directory() {
+    fn shard_names_cannot_collide_with_other_files() {
         let servers = ClusterFile::example().servers;
         for name in ["kv-0", "kv-2", "a", "kv-0.json", &"k".repeat(128)] {
             assert_eq!(check_name(name, &servers), Ok(()));
@@ -283,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fixture_is_read_and_written_the_same() {
+    fn the_fixture_round_trips() {
         let cluster = ClusterFile::example();
         assert_eq!((cluster.cluster, cluster.durability), (ClusterId(7), Durability::Always));
         assert_eq!(
@@ -316,7 +318,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_an_editor_saved_again_is_read() {
+    fn a_file_resaved_by_an_editor_is_readable() {
         let json = ring::seal(FIXTURE);
         let windows = format!("{BOM}{}", json.replace('\n', "\r\n"));
         for text in [&format!("{BOM}{json}\n\n"), json.trim_end(), &windows] {
@@ -328,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn unusable_files_are_told_apart() {
+    fn each_kind_of_unusable_file_has_its_own_error() {
         let json = ring::seal(FIXTURE);
         assert_eq!(ClusterFile::from_json(json.as_bytes()), Ok(ClusterFile::example()));
         let damaged = ClusterFile::from_json(json.replace("6379", "6371").as_bytes());

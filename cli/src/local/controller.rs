@@ -24,7 +24,7 @@ use super::fleet::{Fleet, addresses_of};
 
 /// The time between two reconciles. A failover does not wait for one.
 const RECONCILE_EVERY: Duration = Duration::from_millis(100);
-/// The time until the next attempt after a disk has failed.
+/// The delay before retrying after a disk error.
 const RETRY_AFTER: Duration = Duration::from_secs(2);
 /// How long a host may take to execute a command. After that, the command is planned again.
 const MAX_COMMAND_TIME: Duration = Duration::from_secs(2);
@@ -92,12 +92,12 @@ impl Controller {
         tokio::join!(observing, reconciling, self.remove_unused_hosts());
     }
 
-    /// Bootstraps a new group from the last replica of a shard, which must be on this host.
+    /// Bootstraps a new group from the surviving replica of a shard, which must be on `host`.
     pub(super) async fn accept_lost_copies(&self, shard: &str, host: &str) -> anyhow::Result<()> {
         let mut groups = self.state().groups.facts(&self.desired(&self.fleet.cluster()));
         let loss =
             groups.remove(shard).and_then(|group| group.loss).filter(|(last, _)| last == host);
-        let (_, incarnation) = loss.context("/status names no such last copy")?;
+        let (_, incarnation) = loss.context("/status reports no surviving replica on that host")?;
         let commands = self.plan(&[Server { name: shard.to_owned(), incarnation }])?;
         let is_bootstrap =
             |it: &HostOrder| it.server == shard && matches!(it.task, HostTask::Found(_));
@@ -145,7 +145,7 @@ impl Controller {
         self.addresses.send_if_modified(|known| std::mem::replace(known, current) != *known);
     }
 
-    /// Starts missing hosts and sends the commands that are due. Returns the hosts' disk errors.
+    /// Starts missing hosts and sends the planned commands. Returns the hosts' disk errors.
     async fn reconcile(&self) -> anyhow::Result<Vec<String>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let listed = membership.iter().flat_map(|it| it.document.listed()).map(|it| &it.name);
@@ -181,7 +181,7 @@ impl Controller {
         Ok(errors)
     }
 
-    /// The commands that are due. The ids of new groups are persisted before they are returned.
+    /// Plans the next host commands. The ids of new groups are persisted before they are returned.
     fn plan(&self, accepted: &[Server]) -> anyhow::Result<Vec<HostOrder>> {
         let (cluster, membership) = (self.fleet.cluster(), self.membership());
         let ring = self.coordinator.status();
@@ -245,7 +245,8 @@ impl Controller {
             let is_vacated = match groups.hosts().answering(name) {
                 Some(host) if host.copies.is_empty() => true,
                 Some(_) => retired.contains(name) && groups.only_copy(name).is_some(),
-                // A silent host may hold anything, so all shards must be complete without it.
+                // An unreachable host may hold any replica, so all shards must be in sync without
+                // it.
                 None => {
                     retired.contains(name)
                         && (!cluster.is_replicated() || cluster.wanted.iter().all(is_settled))

@@ -11,7 +11,7 @@ use ring::RingDocument;
 use super::cluster_file::{ClusterFile, ServerEntry};
 use super::data_dir::{DataDir, GUESTS};
 
-/// No group has this id, so discarding a replica of it sets the data aside instead of deleting it.
+/// No group has this id, so discarding a replica with it sets the data aside without deleting it.
 const NO_GROUP: u64 = 0;
 
 /// The steps of a conversion.

@@ -1,4 +1,4 @@
-//! Shell. The directory of a local cluster: its lock, its files, and where everything lies.
+//! Shell. The data directory of a local cluster: its layout, its lock, and access to cluster.json.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write};
@@ -12,20 +12,20 @@ use crate::failure::Failure;
 
 const LOCK_FILE: &str = "LOCK";
 const LOGS: &str = "logs";
-/// In the directory of a host: those of the copies of other servers.
+/// The subdirectory of a host's volume that holds the replicas of other shards.
 pub(super) const GUESTS: &str = "copies";
 
-/// The directory, locked for as long as this value lives.
+/// The data directory, which stays locked until this value is dropped.
 #[derive(Debug)]
 pub(super) struct DataDir {
     root: PathBuf,
-    /// Whether it was made for this run.
+    /// Whether this run created the directory.
     is_new: bool,
     _lock: File,
 }
 
 impl DataDir {
-    /// Makes the directory where it is missing, and locks it.
+    /// Creates the directory if necessary, and locks it.
     pub(super) fn open(root: &Path) -> Result<Self, Failure> {
         let is_new = !root.exists();
         let make = || -> io::Result<(PathBuf, File)> {
@@ -35,7 +35,7 @@ impl DataDir {
             let lock = File::options().create(true).truncate(false).write(true).open(lock)?;
             Ok((root, lock))
         };
-        let what = || format!("make the data directory {} (--data names another)", root.display());
+        let what = || format!("cannot create the data directory {} (see --data)", root.display());
         let (root, lock) = make().with_context(what).map_err(Failure::storage)?;
         match lock.try_lock() {
             Ok(()) if is_at(&lock, &root.join(LOCK_FILE)) => {
@@ -43,16 +43,16 @@ impl DataDir {
                 Ok(Self { root, is_new, _lock: lock })
             }
             Ok(()) => Err(Failure::unavailable(format!(
-                "{} was just removed by another `ringkv local` that could not begin; try again",
+                "{} was just removed by another `ringkv local` that failed to start; try again",
                 root.display()
             ))),
             Err(TryLockError::WouldBlock) => Err(Failure::unavailable(format!(
-                "{} is in use by another `ringkv local`: stop that one, or name another \
+                "{} is in use by another `ringkv local`: stop that process, or choose another \
                  directory with --data",
                 root.display()
             ))),
             Err(TryLockError::Error(error)) => Err(Failure::storage(
-                anyhow::Error::new(error).context(format!("lock {}", root.display())),
+                anyhow::Error::new(error).context(format!("cannot lock {}", root.display())),
             )),
         }
     }
@@ -86,8 +86,8 @@ impl DataDir {
         self.root.join("cluster.token")
     }
 
-    /// Reads cluster.json, if there is one. Without it there is no cluster yet, and what is older
-    /// than it is somebody's.
+    /// Reads cluster.json. Returns `None` for a new cluster. Fails if the file is missing but a
+    /// ring document exists, so that existing data is not overwritten.
     pub(super) fn load(&self) -> anyhow::Result<Option<ClusterFile>> {
         let path = self.cluster_file();
         match fs::read(&path) {
@@ -97,23 +97,24 @@ impl DataDir {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {
                 ensure!(
                     !self.ring_document().exists(),
-                    "{} has a ring document and no cluster.json: restore that from a copy, or name \
+                    "{} has ring.json but no cluster.json: restore it from a backup, or choose \
                      another directory with --data; nothing was changed",
                     self.root.display()
                 );
                 Ok(None)
             }
-            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+            Err(error) => Err(error).with_context(|| format!("cannot read {}", path.display())),
         }
     }
 
-    /// Replaces cluster.json as a whole, durably. What is there already needs no space on the disk.
+    /// Replaces cluster.json atomically and durably. Skips the write if nothing has changed, so
+    /// that a cluster can start on a full disk.
     pub(super) fn store(&self, cluster: &ClusterFile) -> anyhow::Result<()> {
         let stored = fs::read(self.cluster_file()).ok();
         if stored.is_some_and(|json| ClusterFile::from_json(&json).as_ref() == Ok(cluster)) {
             return Ok(());
         }
-        let json = serde_json::to_string_pretty(cluster).context("encode cluster.json")?;
+        let json = serde_json::to_string_pretty(cluster).context("cannot encode cluster.json")?;
         replace(&self.cluster_file(), ring::seal(&json).as_bytes())
     }
 
@@ -124,14 +125,14 @@ impl DataDir {
             |entry: &fs::DirEntry| ["store", "host.json"].iter().any(|it| entry.file_name() == *it);
         let delete = |entry: io::Result<fs::DirEntry>| match entry? {
             entry if entry.file_name() == GUESTS => Ok(()),
-            // A link may lead to a disk on which others have files, too.
+            // A symlink may point to a disk that also holds unrelated files.
             entry if path.is_symlink() && !is_ours(&entry) => Ok(()),
             entry if entry.file_type()?.is_dir() => fs::remove_dir_all(entry.path()),
             entry => fs::remove_file(entry.path()),
         };
         match fs::read_dir(&path).and_then(|mut entries| entries.try_for_each(delete)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            deleted => deleted.with_context(|| format!("delete {}", path.display()))?,
+            deleted => deleted.with_context(|| format!("cannot delete {}", path.display()))?,
         }
         // These stay if they are not empty, or are mount points.
         let _ = fs::remove_dir(path.join(GUESTS));
@@ -145,10 +146,10 @@ impl DataDir {
 }
 
 impl Drop for DataDir {
-    /// A directory that was made for a cluster that did not begin goes again.
+    /// Removes a newly created directory if the cluster failed to start.
     fn drop(&mut self) {
         if self.is_new && !self.cluster_file().exists() {
-            // What else may be there by now is somebody's, and keeps it.
+            // `remove_dir` fails, as it should, if anyone else has put files there.
             let _ = fs::remove_file(self.root.join(LOCK_FILE));
             let _ = fs::remove_dir(self.root.join(LOGS));
             let _ = fs::remove_dir(&self.root);
@@ -156,7 +157,7 @@ impl Drop for DataDir {
     }
 }
 
-/// Whether it is still this file that has the name.
+/// Whether `path` still refers to the open file.
 fn is_at(file: &File, path: &Path) -> bool {
     let inode = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
     let named = fs::metadata(path).map(inode);
@@ -176,7 +177,7 @@ pub(super) fn replace(path: &Path, content: &[u8]) -> anyhow::Result<()> {
             None => Ok(()),
         }
     };
-    write().with_context(|| format!("replace {}", path.display()))
+    write().with_context(|| format!("cannot replace {}", path.display()))
 }
 
 #[cfg(test)]
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn behind_a_link_only_the_store_is_deleted() {
+    fn behind_a_symlink_only_the_store_is_deleted() {
         let [root, disk] = [(); 2].map(|()| tempfile::tempdir().expect("a directory"));
         let data = DataDir::open(root.path()).expect("free");
         std::os::unix::fs::symlink(disk.path(), data.host("kv-1")).expect("linked");
@@ -211,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_is_not_begun_anew_where_its_file_is_damaged_or_gone() {
+    fn a_damaged_or_missing_cluster_file_is_an_error() {
         let directory = tempfile::tempdir().expect("a directory");
         let data = DataDir::open(&directory.path().join("deep/down")).expect("made");
         assert!(data.load().expect("readable").is_none());
@@ -224,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_that_was_made_for_nothing_goes_again() {
+    fn an_unused_new_directory_is_removed() {
         let directory = tempfile::tempdir().expect("a directory");
         let new = directory.path().join("new");
         drop(DataDir::open(&new).expect("made"));
@@ -232,13 +233,13 @@ mod tests {
         let data = DataDir::open(&new).expect("made");
         std::fs::write(data.ring_document(), b"{}").expect("writable");
         drop(data);
-        assert!(new.join("ring.json").exists(), "somebody's");
+        assert!(new.join("ring.json").exists(), "other files are kept");
         drop(DataDir::open(directory.path()).expect("there"));
-        assert!(directory.path().exists(), "it was there before");
+        assert!(directory.path().exists(), "an existing directory is kept");
     }
 
     #[test]
-    fn a_lock_is_of_the_file_that_has_the_name() {
+    fn a_replaced_lock_file_is_detected() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join(LOCK_FILE);
         let file = File::create(&path).expect("made");

@@ -23,12 +23,12 @@ use crate::bars::Console;
 /// How long a host may take to exit before its process is killed.
 const STOP_GRACE: Duration = Duration::from_secs(20);
 
-/// How the processes of a cluster find each other.
+/// The addresses and secrets with which the processes of a cluster connect to each other.
 #[derive(Clone, Debug)]
 pub(super) struct Meeting {
-    /// The address of the servers' ports for everybody else.
+    /// The IP address at which other processes reach the hosts.
     pub(super) reached_at: IpAddr,
-    /// Where the coordinator answers.
+    /// The base URL of the coordinator.
     pub(super) coordinator_url: String,
     pub(super) secrets: Secrets,
 }
@@ -44,7 +44,7 @@ pub(super) struct Fleet {
 }
 
 impl Fleet {
-    /// No process is started yet.
+    /// Creates a fleet without starting any host.
     pub(super) fn new(
         data: DataDir,
         cluster: ClusterFile,
@@ -56,12 +56,12 @@ impl Fleet {
         Self { data, meeting, console, place, cluster, running }
     }
 
-    /// The content of cluster.json.
+    /// The current contents of cluster.json.
     pub(super) fn cluster(&self) -> ClusterFile {
         self.cluster.borrow().clone()
     }
 
-    /// The content of cluster.json, with each change.
+    /// Subscribes to changes of cluster.json.
     pub(super) fn watch(&self) -> watch::Receiver<ClusterFile> {
         self.cluster.subscribe()
     }
@@ -117,7 +117,8 @@ impl Fleet {
         self.running().insert(name.to_owned(), Keeper::start(role, self.place.clone(), arguments));
     }
 
-    /// Stops a host and deletes its volume. After a crash, [`Fleet::start_known`] finishes that.
+    /// Stops a host and deletes its volume. If this is interrupted by a crash,
+    /// [`Fleet::start_known`] completes the removal.
     pub(super) async fn remove(&self, name: &str) -> anyhow::Result<()> {
         self.edit(|cluster| cluster.server_mut(name).removing = true)?;
         let keeper = self.running().remove(name);
@@ -137,7 +138,7 @@ impl Fleet {
     pub(super) fn allocate_ports(&self, request: PortRequest) -> anyhow::Result<CopyPorts> {
         let (cluster, PortRequest { host, shard }) = (self.cluster(), request);
         let replicas = &cluster.server(&host).context("there is no such host")?.replicas;
-        // A removed shard's replica may still be on a host that was down, but then it has ports.
+        // A host that was down may still hold a replica of a removed shard, with ports allocated.
         ensure!(
             cluster.server(&shard).is_some() || replicas.contains_key(&shard),
             "there is no such shard"
@@ -157,7 +158,7 @@ impl Fleet {
     /// Allocates the ports of a host that is about to start, and returns its command line.
     fn prepare_start(&self, name: &str) -> anyhow::Result<Vec<OsString>> {
         let cluster = self.cluster();
-        let stored = cluster.server(name).context("it was removed")?.ports.all();
+        let stored = cluster.server(name).context("the host was removed")?.ports.all();
         let [resp, http, peer] = ports::choose(stored, &cluster.ports_beside(&stored))?;
         let ports = Ports { resp, http, peer };
         self.edit(|cluster| cluster.server_mut(name).ports = ports)?;

@@ -1,5 +1,5 @@
-//! Shell. What the coordinator of a local cluster answers over HTTP: to its router, which forwards
-//! what users ask on the public port, and to its servers.
+//! Shell. The HTTP API of a local cluster's coordinator. It serves the hosts, and the router, which
+//! forwards administrative requests from the public port.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,20 +22,21 @@ use super::cluster_file::{check_hosts, check_name};
 use super::controller::Controller;
 use crate::cluster_api::{CopiesOfEach, GoOnWith, Scale, WhichServers};
 
-/// How long a question about a membership that has not changed is held.
+/// How long a long poll is held if nothing changes.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(1);
-/// How old the numbers of keys may be in an answer; while data moves, counting would slow it.
+/// Maximum age of the key counts in a response. It is longer during a rebalance, which counting
+/// would slow down.
 const COUNT_AGE_IDLE: Duration = Duration::from_secs(1);
 const COUNT_AGE_MOVING: Duration = Duration::from_secs(5);
-const TOO_FEW: &str = "too few servers";
+const TOO_FEW: &str = "too few shards";
 
-/// What the handlers share.
+/// The state that all handlers share.
 type Api = Arc<Controller>;
 
-/// A JSON answer, or a problem.
+/// A JSON response, or an error response.
 type Answer<T> = Result<(StatusCode, Json<T>), Refusal>;
 
-/// Every path of the coordinator. All of them require the token, if there is one.
+/// Builds the coordinator's routes. All of them require the token, if there is one.
 pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
     Router::new()
         .route("/status", get(status))
@@ -58,7 +59,11 @@ pub(super) fn routes(api: Api, token: Option<Secret>) -> Router {
             )
         })
         .method_not_allowed_fallback(async || {
-            Refusal::new(405, "method not allowed", "GET reads /status and /plan; POST changes")
+            Refusal::new(
+                405,
+                "method not allowed",
+                "use GET for /status and /plan, POST for changes",
+            )
         })
         .layer(from_fn(check_origin))
         .layer(from_fn_with_state(token, check_token))
@@ -87,7 +92,7 @@ async fn check_origin(request: Request, next: Next) -> Result<Response, Refusal>
 
 #[derive(Deserialize)]
 struct StatusQuery {
-    /// Whether the numbers of keys shall be fresh.
+    /// Whether to refresh the key counts.
     #[serde(default = "yes")]
     count: bool,
 }
@@ -114,7 +119,7 @@ async fn add_server(State(api): State<Api>, body: Result<Bytes, BytesRejection>)
     let WhichServers { name, count } = parse(body)?;
     if let Some(name) = &name {
         check_name(name, &api.fleet.cluster().servers)
-            .map_err(|why| Refusal::new(400, "impossible name", why))?;
+            .map_err(|why| Refusal::new(400, "invalid name", why))?;
     }
     api.change(|coordinator, servers| {
         let wanted = bounded(servers + count.map_or(1, usize::from))?;
@@ -139,17 +144,16 @@ async fn remove_server(
 }
 
 async fn scale(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Change> {
-    let Scale { servers } = parse_some(&body?, "how many \"servers\" there shall be")?;
+    let Scale { servers } = parse_some(&body?, "\"servers\", the number of shards")?;
     api.keep_hosts(servers.into())?;
     api.change(|coordinator, _| Ok(coordinator.set_replicas(bounded(servers.into())?)?))
 }
 
 async fn copies(State(api): State<Api>, body: Result<Bytes, BytesRejection>) -> Answer<Accepted> {
-    let CopiesOfEach { copies } = parse_some(&body?, "how many \"copies\" each server shall have")?;
+    let CopiesOfEach { copies } = parse_some(&body?, "\"copies\", the replication factor")?;
     let copies = super::copies(&copies.to_string()).map_err(Refusal::bad_request)?;
-    check_hosts(api.fleet.cluster().wanted.len(), copies).map_err(|why| {
-        Refusal::new(409, TOO_FEW, format!("{why}; `ringkv scale 3` adds servers"))
-    })?;
+    check_hosts(api.fleet.cluster().wanted.len(), copies)
+        .map_err(|why| Refusal::new(409, TOO_FEW, format!("{why}; run `ringkv scale 3` first")))?;
     api.fleet.edit(|cluster| cluster.copies = copies).map_err(not_kept)?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
 }
@@ -165,7 +169,7 @@ async fn plan(
 ) -> Answer<Preview> {
     let replicas = query.map_err(|error| {
         let why = error.body_text();
-        Refusal::bad_request(format!("{why}; give a number of servers, as in /plan?replicas=5"))
+        Refusal::bad_request(format!("{why}; expected a number of shards, as in /plan?replicas=5"))
     })?;
     let replicas = bounded(replicas.0.replicas)?;
     Ok((StatusCode::OK, Json(api.coordinator.preview(replicas).await?)))
@@ -173,7 +177,7 @@ async fn plan(
 
 #[derive(Deserialize)]
 struct MembershipQuery {
-    /// The generation that the asker has.
+    /// The generation that the client already has.
     after: Option<u64>,
 }
 
@@ -186,7 +190,7 @@ async fn membership(
     let news = memberships.wait_for(|membership| {
         membership.as_ref().is_some_and(|membership| Some(membership.generation) != after)
     });
-    // Without news in time the asker gets what it has: a sign of life.
+    // On timeout, respond with the unchanged membership, which serves as a heartbeat.
     let _ = tokio::time::timeout(MEMBERSHIP_WAIT, news).await.is_ok();
     let membership = api.coordinator.watch_membership().borrow().clone();
     match membership {
@@ -231,7 +235,7 @@ async fn accept_lost_copies(
     body: Result<Bytes, BytesRejection>,
 ) -> Answer<Accepted> {
     let GoOnWith { name, host } =
-        parse_some(&body?, "the \"name\" of a server and the \"host\" of its last copy")?;
+        parse_some(&body?, "the \"name\" of a shard and the \"host\" of its surviving replica")?;
     let accepted = api.accept_lost_copies(&name, &host).await;
     accepted.map_err(|error| Refusal::new(409, "not accepted", format!("{name}: {error:#}")))?;
     Ok((StatusCode::ACCEPTED, Json(Accepted {})))
@@ -243,15 +247,15 @@ async fn add_hash_tags(State(api): State<Api>) -> Answer<Accepted> {
 }
 
 impl Controller {
-    /// Refuses to leave fewer servers than each has copies.
+    /// Rejects a shard count below the replication factor.
     fn keep_hosts(&self, n_servers: usize) -> Result<(), Refusal> {
         check_hosts(n_servers, self.fleet.cluster().copies).map_err(|why| {
             Refusal::new(409, TOO_FEW, format!("{why}; run `ringkv copies 1` first"))
         })
     }
 
-    /// Asks for a change, given how many servers are wanted so far, and keeps durably what is
-    /// wanted before it says so.
+    /// Applies a change, which is given the current desired shard count. Persists the new desired
+    /// shards before responding.
     fn change(
         &self,
         ask: impl FnOnce(&Coordinator, usize) -> Result<Change, Refusal>,
@@ -264,44 +268,46 @@ impl Controller {
 
 #[allow(clippy::needless_pass_by_value)]
 fn not_kept(error: anyhow::Error) -> Refusal {
-    tracing::error!(error = format!("{error:#}"), "a change could not be kept");
-    Refusal::new(500, "the change could not be kept", format!("{error:#}"))
+    tracing::error!(error = format!("{error:#}"), "cannot persist a change");
+    Refusal::new(500, "cannot persist the change", format!("{error:#}"))
 }
 
-/// A number of servers that one machine can bear.
+/// Rejects a shard count that is too large for one machine.
 fn bounded(servers: usize) -> Result<usize, Refusal> {
     if servers > MAX_SERVERS {
-        let detail = format!("`ringkv local` runs at most {MAX_SERVERS} servers, not {servers}");
-        return Err(Refusal::new(400, "too many servers for one machine", detail));
+        let detail = format!("`ringkv local` runs at most {MAX_SERVERS} shards, not {servers}");
+        return Err(Refusal::new(400, "too many shards for one machine", detail));
     }
     Ok(servers)
 }
 
-/// An empty body stands for all defaults, whatever type its sender says that it has.
+/// Parses the body as JSON, regardless of its content type. An empty body selects the defaults.
 fn parse(body: Result<Bytes, BytesRejection>) -> Result<WhichServers, Refusal> {
     let body = body?;
     if body.trim_ascii().is_empty() {
         return Ok(WhichServers::default());
     }
-    let which: WhichServers = parse_some(&body, "a \"name\" (text) or a \"count\" (number)")?;
+    let which: WhichServers = parse_some(&body, "a \"name\" (string) or a \"count\" (number)")?;
     if which.name.is_some() && which.count.is_some() {
-        return Err(Refusal::bad_request("give a name or a count, not both"));
+        return Err(Refusal::bad_request("specify a name or a count, not both"));
     }
     Ok(which)
 }
 
 fn parse_some<T: DeserializeOwned>(body: &[u8], fields: &str) -> Result<T, Refusal> {
-    // A sequence would be read as the fields in their order.
+    // Require an object, because serde would also accept an array of the fields in order.
     let object: serde_json::Map<String, serde_json::Value> =
         serde_json::from_str(&shell::text::decode(body)).map_err(|error| {
-            Refusal::bad_request(format!("the body is no JSON object: {error}; give {fields}"))
+            Refusal::bad_request(format!(
+                "the body is not a JSON object: {error}; expected {fields}"
+            ))
         })?;
     serde_json::from_value(object.into()).map_err(|error| {
-        Refusal::bad_request(format!("the JSON body is not understood: {error}; give {fields}"))
+        Refusal::bad_request(format!("invalid request body: {error}; expected {fields}"))
     })
 }
 
-/// JSON as an answer.
+/// A JSON response.
 struct Json<T>(T);
 
 impl<T: Serialize> IntoResponse for Json<T> {
@@ -310,7 +316,7 @@ impl<T: Serialize> IntoResponse for Json<T> {
     }
 }
 
-/// A refused request, answered as `application/problem+json` (RFC 9457).
+/// A rejected request, returned as `application/problem+json` (RFC 9457).
 #[derive(Debug)]
 pub(super) struct Refusal(Problem);
 
@@ -327,13 +333,13 @@ impl Refusal {
 impl From<ChangeError> for Refusal {
     fn from(error: ChangeError) -> Self {
         let (status, title) = match &error {
-            ChangeError::UnknownServer { .. } => (404, "unknown server"),
+            ChangeError::UnknownServer { .. } => (404, "unknown shard"),
             ChangeError::NotLost { .. } => (404, "no such loss"),
             ChangeError::AlreadyMember(_) => (409, "already in the ring"),
             ChangeError::BeingRemoved(_) => (409, "being removed"),
-            ChangeError::LastServer => (409, "the last server stays"),
-            ChangeError::Replicas(_) => (400, "impossible number of servers"),
-            ChangeError::Document(_) => (400, "impossible ring"),
+            ChangeError::LastServer => (409, "cannot remove the last shard"),
+            ChangeError::Replicas(_) => (400, "invalid number of shards"),
+            ChangeError::Document(_) => (400, "invalid ring"),
             ChangeError::Starting => (503, "starting"),
         };
         Self::new(status, title, error.to_string())
@@ -360,7 +366,7 @@ fn json(content_type: &'static str, document: &impl Serialize) -> Response {
             ([(header::CONTENT_TYPE, content_type)], body).into_response()
         }
         Err(error) => {
-            tracing::error!(%error, "an answer has no JSON form");
+            tracing::error!(%error, "cannot serialize a response");
             StatusCode::INTERNAL_SERVER_ERROR.into_response()
         }
     }

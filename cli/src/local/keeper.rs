@@ -1,4 +1,4 @@
-//! Shell. Keeps one server or the router running: starts it, says why it ended, starts it again.
+//! Shell. Supervises one host or the router: reports why it exited, and restarts it with backoff.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -12,43 +12,43 @@ use super::role::{Role, Stop};
 use super::{part, process};
 use crate::figures;
 
-/// Pauses before another start: they double with each quick end.
+/// The initial restart delay. It doubles after each early exit, up to the maximum.
 const MIN_PAUSE: Duration = Duration::from_millis(200);
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// What ran for so long had no trouble with its start.
+/// Running for this long resets the backoff.
 const STABLE: Duration = Duration::from_secs(30);
 
-/// Where servers and the router run.
+/// Where the hosts and the router run.
 #[derive(Clone, Debug)]
 pub(super) enum Place {
-    /// Each in a process of its own.
+    /// Each runs in its own child process.
     Apart,
-    /// All in this one.
+    /// All run in this process.
     Together(Processors),
 }
 
-/// Something that is kept running until it is stopped.
+/// A handle to a component that is restarted whenever it exits, until it is stopped.
 #[derive(Debug)]
 pub(super) struct Keeper {
     stop: oneshot::Sender<Duration>,
     task: JoinHandle<()>,
 }
 
-/// Makes the arguments for the next start: ports may have changed.
+/// Builds the arguments before each start, because the ports may have changed.
 type Arguments = Box<dyn FnMut() -> anyhow::Result<Vec<OsString>> + Send + Sync>;
 
 impl Keeper {
-    /// Starts keeping. Must be called inside a runtime.
+    /// Starts the component and supervises it. Must be called inside a Tokio runtime.
     pub(super) fn start(role: Role, place: Place, arguments: Arguments) -> Self {
         let (stop, stopped) = oneshot::channel();
         Self { stop, task: tokio::spawn(keep(role, place, arguments, stopped)) }
     }
 
-    /// Asks for the end, and waits for it as long as the grace says.
+    /// Stops the component and waits for it. A child process is killed after `grace`.
     pub(super) async fn stop(self, grace: Duration) {
         let _ = self.stop.send(grace);
         if let Err(error) = self.task.await {
-            tracing::error!(%error, "the task that kept a server or the router has failed");
+            tracing::error!(%error, "a supervisor task failed");
         }
     }
 }
@@ -71,7 +71,7 @@ async fn keep(role: Role, place: Place, mut arguments: Arguments, mut stop: Stop
         };
         pause = next_pause(pause, began.elapsed());
         let again = figures::duration(pause);
-        role.console.say(&format!("{} {end}; starting it again in {again}", role.name));
+        role.console.say(&format!("{} {end}; restarting it in {again}", role.name));
         tokio::select! {
             () = sleep(pause) => {}
             _ = &mut stop => return,
@@ -79,7 +79,7 @@ async fn keep(role: Role, place: Place, mut arguments: Arguments, mut stop: Stop
     }
 }
 
-/// The pause after something that ran for so long.
+/// The next restart delay, given the previous delay and how long the component ran.
 fn next_pause(before: Duration, ran: Duration) -> Duration {
     if ran >= STABLE { MIN_PAUSE } else { (before * 2).clamp(MIN_PAUSE, MAX_PAUSE) }
 }
@@ -89,7 +89,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn quick_ends_are_waited_for_longer_and_longer() {
+    fn restart_delay_grows_until_a_run_is_stable() {
         let mut pause = Duration::ZERO;
         let pauses = [(); 8].map(|()| {
             pause = next_pause(pause, STABLE / 2);

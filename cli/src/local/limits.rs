@@ -1,4 +1,4 @@
-//! Pure. The limits that `ringkv local` passes on to its servers and its router.
+//! Pure. The limits that `ringkv local` passes on to its shards and its router.
 
 use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
@@ -6,34 +6,34 @@ use serde::{Deserialize, Serialize};
 /// The largest value that still fits into the 256 MiB of a reply.
 const MAX_VALUE_BYTES: u64 = 255 << 20;
 
-/// Options that are kept in cluster.json. `None` leaves the default of the server or router.
+/// Limits that are saved in cluster.json. `None` selects the default of the shard or router.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Args, Serialize, Deserialize)]
 pub(super) struct Limits {
-    /// Memory of each server for values read from disk [default: 32 MiB, or as before]
+    /// Size of each shard's read cache [default: 32 MiB; saved]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     cache_bytes: Option<u64>,
-    /// Disk space that each server keeps free for deletions [default: 64 MiB, or as before]
+    /// Disk space that each shard reserves so that deletes still work when the disk is full
+    /// [default: 64 MiB; saved]
     #[arg(long, value_name = "BYTES")]
     #[serde(skip_serializing_if = "Option::is_none")]
     disk_reserve_bytes: Option<u64>,
-    /// Longest value [default: 16 MiB, or as before]
+    /// Maximum size of a value [default: 16 MiB; saved]
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..=MAX_VALUE_BYTES))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_value_bytes: Option<u64>,
-    /// Redis clients at a time [default: 10000, or as before]
+    /// Maximum number of connected Redis clients [default: 10000; saved]
     #[arg(long, value_name = "N", value_parser = value_parser!(u32).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) max_clients: Option<u32>,
-    /// Memory of the router and of each server for waiting commands and unread answers [default:
-    /// 1 GiB, or as before]
+    /// Memory limit for client buffers, in the router and in each shard [default: 1 GiB; saved]
     #[arg(long, value_name = "BYTES", value_parser = value_parser!(u64).range(1..))]
     #[serde(skip_serializing_if = "Option::is_none")]
     max_clients_bytes: Option<u64>,
 }
 
 impl Limits {
-    /// These limits, and the stored ones where these are not set.
+    /// Fills in the limits that are not set from `stored`.
     pub(super) fn or(self, stored: Self) -> Self {
         Self {
             cache_bytes: self.cache_bytes.or(stored.cache_bytes),
@@ -50,7 +50,7 @@ impl Limits {
         value.into_iter().chain(option("max-clients-bytes", self.max_clients_bytes))
     }
 
-    /// The options for `ringkv node`. A low `--max-clients` would lock the router out.
+    /// The options for `ringkv node`. Omits `--max-clients`, which could lock the router out.
     pub(super) fn node_options(self) -> impl Iterator<Item = String> {
         self.router_options()
             .chain(option("cache-bytes", self.cache_bytes))

@@ -1,25 +1,25 @@
-//! Shell. The log of a child process: a bounded file that is followed for lines about trouble.
+//! Shell. Rotates the log files of child processes, and tails them for errors.
 //!
-//! The child writes to the file itself, not through a pipe, so that its log is whole even after
-//! its supervisor was killed.
+//! A child writes directly to its file rather than through a pipe, so that its log is complete even
+//! if the supervisor is killed.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Path, PathBuf};
 
-/// A longer log becomes `<name>.log.1`.
+/// A log that grows beyond this size is rotated to `<name>.log.1`.
 const MAX_LOG_BYTES: u64 = 16 << 20;
-/// What is read of it at a time; of more than this per look the rest is read at the next one.
+/// Maximum bytes to read from one log in one poll.
 const MAX_READ_BYTES: u64 = 256 << 10;
-/// A longer line is cut where it is shown.
+/// Longer lines are truncated for display.
 const MAX_LINE_CHARS: usize = 500;
 
 /// Follows all logs in a directory, including those that hosts create for their replicas.
 #[derive(Debug)]
 pub(super) struct Logs {
     dir: PathBuf,
-    /// By the name of the process.
+    /// The logs by process name.
     files: BTreeMap<String, LogFile>,
 }
 
@@ -59,9 +59,9 @@ struct LogFile {
 }
 
 impl LogFile {
-    /// Follows the log from its present end.
+    /// Starts following the log from its current end.
     fn open(path: &Path) -> io::Result<Self> {
-        // Nobody writes to it yet, and a new name needs no space on the disk.
+        // No process is writing yet, so the log can be renamed, which needs no disk space.
         if fs::metadata(path).is_ok_and(|log| log.len() > MAX_LOG_BYTES) {
             fs::rename(path, path.with_extension("log.1"))?;
         }
@@ -69,7 +69,7 @@ impl LogFile {
         Ok(Self { path: path.to_owned(), offset, partial: Vec::new() })
     }
 
-    /// The lines about trouble that were written since the last look.
+    /// Returns the error lines that were written since the last call.
     fn look(&mut self) -> io::Result<Vec<String>> {
         let mut file = File::open(&self.path)?;
         let len = file.metadata()?.len();
@@ -82,7 +82,7 @@ impl LogFile {
         self.offset += file.take(MAX_READ_BYTES).read_to_end(&mut text)? as u64;
         let lines = self.whole_lines(&text);
         if self.offset > MAX_LOG_BYTES {
-            // Copied and shortened, not renamed: the child goes on writing to the same file.
+            // Copy and truncate instead of renaming, because the child keeps the file open.
             fs::copy(&self.path, self.path.with_extension("log.1"))?;
             writer(&self.path)?.set_len(0)?;
             self.offset = 0;
@@ -108,16 +108,16 @@ impl LogFile {
     }
 }
 
-/// Whether a user should see the line although it is not asked for.
+/// Whether a line should be shown on the console: an error, a panic or a replica restart.
 fn is_trouble(line: &str) -> bool {
     let level = line.split_whitespace().nth(1);
     level == Some("ERROR")
         || ["ringkv: ", "error: "].iter().any(|start| line.starts_with(start))
         || line.contains(" panicked at ")
-        || level == Some("WARN") && line.contains(" started again ")
+        || level == Some("WARN") && line.contains(" restarting ")
 }
 
-/// Opens a log for a child process, which always appends, also after the file was truncated.
+/// Opens a log in append mode, so that the child keeps writing at the end after a truncation.
 pub(super) fn writer(path: &Path) -> io::Result<File> {
     File::options().create(true).append(true).open(path)
 }
@@ -129,7 +129,7 @@ mod tests {
     use super::{LogFile, Logs, MAX_LOG_BYTES, writer};
 
     #[test]
-    fn only_whole_lines_about_trouble_are_shown() {
+    fn only_complete_error_lines_are_shown() {
         let directory = tempfile::tempdir().expect("a directory");
         let mut log = LogFile::open(&directory.path().join("kv-0.log")).expect("made");
         let mut writer = writer(&log.path).expect("writable");
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_log_is_put_aside() {
+    fn a_long_log_is_rotated() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("kv-0.log");
         let long = usize::try_from(MAX_LOG_BYTES + 1).expect("small enough");

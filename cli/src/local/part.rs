@@ -1,4 +1,4 @@
-//! Shell. A server or the router as a part of this process.
+//! Shell. Runs a host or the router inside this process.
 
 use std::ffi::OsString;
 
@@ -14,23 +14,22 @@ use super::role::{Role, Stop};
 use crate::failure::Failure;
 use crate::{Cli, Command, node, router};
 
-/// What the parts of a process share.
+/// The resources that in-process components share.
 #[derive(Clone, Debug)]
 pub(super) struct Processors {
-    /// For clients and commands.
+    /// The worker threads that serve clients and execute commands.
     threads: LocalPoolHandle,
     rests: Rests,
 }
 
 impl Processors {
-    /// So many threads.
     pub(super) fn new(n_threads: usize) -> Self {
         Self { threads: LocalPoolHandle::new(n_threads), rests: Rests::default() }
     }
 }
 
-/// Does what this program would do with the arguments, on these processors. Answers how that ended;
-/// `None` if it was stopped.
+/// Runs a `ringkv` command line on a new thread. Returns how it exited, or `None` if it was
+/// stopped.
 pub(super) async fn run(
     role: &Role,
     arguments: Vec<OsString>,
@@ -49,20 +48,23 @@ pub(super) async fn run(
             Command::Router(args) => {
                 Box::new(move || router::run_part(args, &threads, stopped.cancelled_owned()))
             }
-            _ => bail!("only servers and routers can be parts of a process"),
+            _ => bail!("only hosts and routers can run in-process"),
         };
     let (sender, mut ended) = oneshot::channel();
     let part = role.name.clone();
     let work = move || {
-        // Says in the log whose words these are.
-        let _part = tracing::error_span!("of", part).entered();
-        // Nobody may be waiting any more.
+        // Tag each log line with the name of the component.
+        let _part = tracing::error_span!("component", part).entered();
+        // The receiver may have been dropped.
         let _ = sender.send(work());
     };
-    std::thread::Builder::new().name(role.name.clone()).spawn(work).context("start a thread")?;
+    std::thread::Builder::new()
+        .name(role.name.clone())
+        .spawn(work)
+        .context("cannot spawn a thread")?;
     let grace = tokio::select! {
         end = &mut ended => return Ok(Some(match end {
-            Ok(Ok(())) => "ended".to_owned(),
+            Ok(Ok(())) => "exited".to_owned(),
             Ok(Err(failure)) => format!("failed: {failure}"),
             Err(_) => "panicked".to_owned(),
         })),
@@ -70,7 +72,7 @@ pub(super) async fn run(
     };
     drop(asked);
     if timeout(grace, &mut ended).await.is_err() {
-        // Nothing can end it by force.
+        // A thread cannot be killed.
         role.say_late(grace, "waiting for it");
         let _ = ended.await;
     }

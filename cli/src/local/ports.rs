@@ -1,4 +1,4 @@
-//! Shell. Which ports are free.
+//! Shell. Checks the public ports of a local cluster and allocates the internal ones.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -10,16 +10,16 @@ use shell::rng::{OsRng, Rng};
 use crate::bars::Console;
 use crate::failure::Failure;
 
-/// Ports of servers are drawn from here: above the well-known ones, and below those that
-/// operating systems give to outgoing connections, which could take one while its server restarts.
+/// The range of internal ports. It lies above the well-known ports, and below the ephemeral range,
+/// in which an outgoing connection could take a port while its host restarts.
 const RANGE: std::ops::Range<u16> = 10_000..32_000;
 const MAX_DRAWS: usize = 1_000;
-/// How often to look again whether a port has become free.
+/// Interval between checks of a port that is in use.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// A shorter wait is not worth a word.
+/// Shorter waits are not reported.
 const TOLD_AFTER: Duration = Duration::from_secs(1);
 
-/// Whether nobody listens there.
+/// Whether `address` can be bound.
 pub(super) fn is_free(address: SocketAddr) -> io::Result<bool> {
     match TcpListener::bind(address) {
         Ok(_) => Ok(true),
@@ -28,19 +28,18 @@ pub(super) fn is_free(address: SocketAddr) -> io::Result<bool> {
     }
 }
 
-/// A port that users were promised.
+/// A client-facing port, which cannot be replaced with a free one automatically.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct PublicPort {
     pub(super) address: SocketAddr,
-    /// The option that changes it.
+    /// The command line option that sets the port.
     pub(super) option: &'static str,
-    /// Who else likes to have this port.
+    /// The program that most likely holds the port if it is in use.
     pub(super) usual_owner: &'static str,
 }
 
 impl PublicPort {
-    /// Makes sure that it is free, waiting for so long at most (for the last process of an earlier
-    /// run to end).
+    /// Fails unless the port becomes free within `wait`, which gives a previous run time to exit.
     pub(super) fn demand(self, wait: Duration, console: &Console) -> Result<(), Failure> {
         let Self { address, option, usual_owner } = self;
         let (port, began, mut told) = (address.port(), Instant::now(), false);
@@ -51,14 +50,15 @@ impl PublicPort {
         while !is_free(address).map_err(refused)? {
             if began.elapsed() >= wait {
                 return Err(Failure::unavailable(format!(
-                    "port {port} is taken: {usual_owner} may be using it \
-                     (`ss -ltnp 'sport = :{port}'` or `lsof -i :{port}` tells); \
-                     stop that, or take another port with {option}"
+                    "port {port} is in use, possibly by {usual_owner} \
+                     (check with `ss -ltnp 'sport = :{port}'` or `lsof -i :{port}`); \
+                     stop that process, or choose another port with {option}"
                 )));
             }
             if !told && began.elapsed() > TOLD_AFTER {
                 told = true;
-                console.say(&format!("port {port} is taken; waiting for an earlier run"));
+                console
+                    .say(&format!("port {port} is in use; waiting for the previous run to exit"));
             }
             std::thread::sleep(LOOK_EVERY);
         }
@@ -66,7 +66,7 @@ impl PublicPort {
     }
 }
 
-/// Waits until nobody listens on any of these loopback ports, for so long at most.
+/// Waits up to `wait` for all of these loopback ports to become free.
 pub(super) fn settle(ports: &[u16], wait: Duration) {
     let began = Instant::now();
     while ports.iter().any(|port| *port != 0 && !is_free_here(*port)) && began.elapsed() < wait {
@@ -74,13 +74,13 @@ pub(super) fn settle(ports: &[u16], wait: Duration) {
     }
 }
 
-/// The ports as they are where all of them are free and not `taken` by plan, else other ones.
+/// Returns the stored ports if all are free and none is in `taken`. Otherwise allocates new ones.
 pub(super) fn choose<const N: usize>(stored: [u16; N], taken: &[u16]) -> anyhow::Result<[u16; N]> {
     let is_free = |port: u16| port != 0 && !taken.contains(&port) && is_free_here(port);
     if stored.into_iter().all(is_free) { Ok(stored) } else { draw(is_free) }
 }
 
-/// So many different ports of the loopback address on which nobody listens.
+/// Returns `N` distinct free ports on the loopback address.
 pub(crate) fn free_ports<const N: usize>() -> anyhow::Result<[u16; N]> {
     draw(is_free_here)
 }
@@ -101,7 +101,7 @@ fn draw<const N: usize>(is_free: impl Fn(u16) -> bool) -> anyhow::Result<[u16; N
             return Ok(ports);
         }
     }
-    bail!("no {N} free ports between {} and {} on the loopback address", RANGE.start, RANGE.end)
+    bail!("cannot find {N} free loopback ports between {} and {}", RANGE.start, RANGE.end)
 }
 
 #[cfg(test)]

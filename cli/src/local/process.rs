@@ -1,4 +1,4 @@
-//! Shell. A server or the router as a process of its own.
+//! Shell. Runs a host or the router as a child process.
 
 use std::ffi::OsString;
 use std::io;
@@ -21,17 +21,18 @@ pub(super) async fn run(
     stop: &mut Stop,
 ) -> anyhow::Result<Option<String>> {
     let opened = log_file::writer(&role.log);
-    let log = opened.with_context(|| format!("open the log {}", role.log.display()))?;
-    let mut child = Command::from(shell::program::command().context("find this program")?)
+    let log = opened.with_context(|| format!("cannot open the log {}", role.log.display()))?;
+    let mut child = Command::from(shell::program::command().context("cannot locate ringkv")?)
         .args(arguments)
         .stdin(Stdio::piped())
-        .stdout(log.try_clone().context("open its log")?)
+        .stdout(log.try_clone().context("cannot share the log file")?)
         .stderr(log)
-        // A group of its own: Ctrl-C reaches the supervisor alone, which stops all in order.
+        // A separate process group, so Ctrl-C reaches only the supervisor, which orders the
+        // shutdown.
         .process_group(0)
         .spawn()
-        .context("start the process")?;
-    // The process ends when this pipe does, so it never outlives its supervisor.
+        .context("cannot spawn the process")?;
+    // The child exits when this pipe closes, so it never outlives the supervisor.
     let stdin = child.stdin.take();
     let status = tokio::select! {
         status = child.wait() => Some(status),
@@ -44,20 +45,20 @@ pub(super) async fn run(
     Ok(status.map(|status| format!("{}; its log is {}", describe(status), role.log.display())))
 }
 
-/// Asks it to end, and kills it where that takes too long.
+/// Sends SIGTERM, and kills the process if it has not exited within `grace`.
 async fn end(role: &Role, child: &mut Child, grace: Duration) {
     let pid = child.id().and_then(|pid| Pid::from_raw(pid.cast_signed()));
     if let Some(pid) = pid
         && let Err(error) = kill_process(pid, Signal::TERM)
     {
-        tracing::warn!(name = role.name, %error, "cannot ask the process to end");
+        tracing::warn!(name = role.name, %error, "cannot send SIGTERM");
     }
     if timeout(grace, child.wait()).await.is_err() {
         if !grace.is_zero() {
             role.say_late(grace, "killing it");
         }
         if let Err(error) = child.kill().await {
-            role.console.say(&format!("{} cannot be killed: {error}", role.name));
+            role.console.say(&format!("cannot kill {}: {error}", role.name));
         }
     }
 }
@@ -65,20 +66,20 @@ async fn end(role: &Role, child: &mut Child, grace: Duration) {
 fn describe(status: io::Result<ExitStatus>) -> String {
     let status = match status {
         Ok(status) => status,
-        Err(error) => return format!("is lost: {error}"),
+        Err(error) => return format!("could not be monitored: {error}"),
     };
     let Some(code) = status.code() else {
         return match status.signal() {
             Some(signal) => format!("was killed by signal {signal}"),
-            None => "ended".into(),
+            None => "exited".into(),
         };
     };
     let meaning = match code {
-        0 => "it ended by itself",
-        64 => "wrong arguments or configuration",
-        69 => "something that it needs is not available",
-        74 => "its storage failed or was refused",
-        _ => "it failed",
+        0 => "clean shutdown",
+        64 => "invalid arguments or configuration",
+        69 => "a required resource is unavailable",
+        74 => "storage error",
+        _ => "failure",
     };
-    format!("ended with code {code} ({meaning})")
+    format!("exited with code {code} ({meaning})")
 }

@@ -1,4 +1,4 @@
-//! Pure. What `ringkv local` says when it serves, and while it does not yet.
+//! Pure. The startup messages of `ringkv local`.
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::path::Path;
@@ -8,7 +8,7 @@ use rebalance::Status;
 use crate::options::DEFAULT_URL;
 use crate::{copy_news, figures};
 
-/// The announcement: addresses, and commands to try.
+/// The ready banner, with the cluster's addresses and some commands to try.
 pub(super) fn text(
     status: &Status,
     data: &Path,
@@ -19,7 +19,7 @@ pub(super) fn text(
     let servers = status.servers.len();
     let mut text = format!(
         "ringkv is ready: {}, data in {}\n",
-        figures::of(servers as u64, "server"),
+        figures::of(servers as u64, "shard"),
         data.display()
     );
     let local = |address: SocketAddr| reachable(address).port();
@@ -29,7 +29,7 @@ pub(super) fn text(
         let copies = server.copies.as_ref().map(|it| format!("  {}", copy_news::text(it)));
         text.push_str(&format!("  {:<13}  {address}{}\n", server.name, copies.unwrap_or_default()));
     }
-    // redis-cli and curl then prompt for the password.
+    // These options make redis-cli and curl prompt for the password.
     let (askpass, user, file) = password_file.map_or_else(Default::default, |file| {
         (" --askpass", " -u default", format!(" --password-file {}", file.display()))
     });
@@ -44,7 +44,7 @@ pub(super) fn text(
     text
 }
 
-/// Why the announcement is still to come.
+/// Describes what the cluster is waiting for before it is ready.
 pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
     let missing = status.servers.iter().filter(|server| !server.ready);
     let mut waiting: Vec<String> = missing
@@ -54,7 +54,7 @@ pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
         })
         .collect();
     if status.servers.is_empty() {
-        waiting.push("the servers".into());
+        waiting.push("the shards".into());
     }
     if !router_ready {
         waiting.push("the router".into());
@@ -65,7 +65,7 @@ pub(super) fn waiting_text(status: &Status, router_ready: bool) -> String {
     format!("not ready yet; waiting for {}", waiting.join(", "))
 }
 
-/// Where a process on this machine reaches a listener at that address.
+/// Replaces a wildcard listen address with the loopback address.
 pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     let ip = match address.ip() {
         IpAddr::V4(ip) if ip.is_unspecified() => Ipv4Addr::LOCALHOST.into(),
@@ -75,18 +75,18 @@ pub(super) fn reachable(address: SocketAddr) -> SocketAddr {
     SocketAddr::new(ip, address.port())
 }
 
-/// Where users reach the cluster's HTTP from this machine.
+/// The URL of the cluster's HTTP API, as seen from this machine.
 pub(super) fn url(http: SocketAddr) -> String {
     net::http::url_of(format_args!("{}:{}", host(http), http.port()))
 }
 
-/// What tells the other subcommands where this cluster is, unless they find it by themselves.
+/// The `--url` option that other subcommands need, or an empty string if the default works.
 fn url_option(http: SocketAddr) -> String {
     let url = url(http);
     if url == DEFAULT_URL { String::new() } else { format!(" --url {url}") }
 }
 
-/// The host in a URL, in the short form that people type.
+/// The host part of a URL, using `localhost` for loopback addresses.
 fn host(address: SocketAddr) -> String {
     match reachable(address).ip() {
         ip if ip.is_loopback() => "localhost".into(),
@@ -116,13 +116,13 @@ mod tests {
     }
 
     #[test]
-    fn the_announcement_has_addresses_and_commands() {
+    fn the_banner_has_addresses_and_commands() {
         let address = |text: &str| text.parse().expect("an address");
         let (resp, http) = (address("127.0.0.1:6379"), address("0.0.0.0:5000"));
         assert_eq!(
             text(&status(), Path::new("/data"), resp, http, None),
             "\
-ringkv is ready: 2 servers, data in /data
+ringkv is ready: 2 shards, data in /data
   Redis clients  127.0.0.1:6379
   HTTP clients   0.0.0.0:5000
   kv-0           127.0.0.1:10001
@@ -141,10 +141,10 @@ try:
     }
 
     #[test]
-    fn a_start_says_whom_it_waits_for() {
+    fn a_slow_start_reports_what_it_is_waiting_for() {
         let waiting = "not ready yet; waiting for kv-1 (refused), the router";
         assert_eq!(waiting_text(&status(), false), waiting);
-        let empty = "not ready yet; waiting for the servers, the router";
+        let empty = "not ready yet; waiting for the shards, the router";
         assert_eq!(waiting_text(&Status::default(), false), empty);
     }
 }

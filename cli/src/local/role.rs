@@ -1,4 +1,4 @@
-//! Shell. A server or the router, whatever it runs in.
+//! Shell. Describes a supervised component, whether it runs in this process or in a child.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use tokio::sync::oneshot;
 use crate::bars::Console;
 use crate::figures;
 
-/// Comes with how long the end may take.
+/// Receives the request to stop, along with the grace period.
 pub(super) type Stop = oneshot::Receiver<Duration>;
 
-/// See the module.
+/// A supervised host or router.
 pub(super) struct Role {
     pub(super) name: String,
-    /// For a process of its own.
+    /// The log file, which is used only if the component runs as a child process.
     pub(super) log: PathBuf,
     pub(super) console: Console,
 }
 
 impl Role {
-    /// It has been asked to end, and takes its time.
+    /// Reports that the component has exceeded its grace period, and what happens next.
     pub(super) fn say_late(&self, grace: Duration, what: &str) {
         let (name, grace) = (&self.name, figures::duration(grace));
-        self.console.say(&format!("{name} has not ended within {grace}; {what}"));
+        self.console.say(&format!("{name} did not stop within {grace}; {what}"));
     }
 }

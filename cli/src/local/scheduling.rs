@@ -1,4 +1,4 @@
-//! Shell. How the processes of a local cluster share the processors of its machine.
+//! Shell. CPU scheduling for the processes of a local cluster.
 
 #[cfg(target_os = "linux")]
 use thread_priority::{
@@ -6,9 +6,9 @@ use thread_priority::{
     set_thread_priority_and_policy, thread_native_id,
 };
 
-/// Has Linux let a process of the cluster finish its turn when another one wakes up: a router that
-/// is interrupted by the first server it writes to has less to write to the next. What this thread
-/// starts inherits that. Where somebody has chosen a priority, nothing is changed.
+/// Switches this thread, and everything it starts later, to batch scheduling. Otherwise the first
+/// shard that the router writes to preempts the router, which shrinks its write batches. Does
+/// nothing if the user has set a nice value.
 ///
 /// See sched(7), `SCHED_BATCH`.
 #[cfg(target_os = "linux")]
@@ -19,16 +19,16 @@ pub(super) fn take_turns() {
     let policy = ThreadSchedulePolicy::Normal(NormalThreadSchedulePolicy::Batch);
     let nice_0 = ThreadPriority::Os(ThreadPriorityOsValue::default());
     if let Err(error) = set_thread_priority_and_policy(thread_native_id(), nice_0, policy) {
-        tracing::debug!(%error, "processes of the cluster will interrupt each other");
+        tracing::debug!(%error, "cannot enable batch scheduling");
     }
 }
 
-/// Other systems have no such choice.
+/// Batch scheduling is only available on Linux.
 #[cfg(not(target_os = "linux"))]
 pub(super) const fn take_turns() {}
 
-/// Data threads of the router: half of the processors, for the other half is the servers'. With
-/// more threads than that each of them gathers less for one write to a server.
+/// The number of router workers: half of the CPUs, leaving the rest for the shards. More workers
+/// would each batch fewer commands per write.
 pub(super) fn router_threads() -> usize {
     std::thread::available_parallelism().map_or(1, |processors| processors.get() / 2).max(1)
 }
@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_takes_turns_passes_it_on_but_a_niceness_stays() {
+    fn batch_scheduling_is_inherited_unless_the_process_is_niced() {
         let expected = match rustix::process::getpriority_process(None) {
             Ok(0) => NormalThreadSchedulePolicy::Batch,
             _ => NormalThreadSchedulePolicy::Other,

@@ -23,8 +23,8 @@ pub(super) struct Secrets {
 }
 
 impl Secrets {
-    /// Checks the files. A password without a token file gets a token at the path `generated`,
-    /// because the ports of servers and coordinator would otherwise be a way around the password.
+    /// Validates the files. If there is a password but no token file, creates a token at
+    /// `generated`, because the internal ports would otherwise bypass the password.
     pub(super) fn open(
         password_file: Option<PathBuf>,
         token_file: Option<PathBuf>,
@@ -33,14 +33,14 @@ impl Secrets {
         if let Some(path) = &password_file {
             read_file(path).map_err(|why| {
                 Failure::unavailable(format!(
-                    "--password-file: {why}; name another file, or give --no-password"
+                    "--password-file: {why}; use another file, or pass --no-password"
                 ))
             })?;
         }
         let token_file = match token_file {
             None if password_file.is_some() => {
                 let made = ensure_token(&generated);
-                let made = made.with_context(|| format!("write {}", generated.display()));
+                let made = made.with_context(|| format!("cannot write {}", generated.display()));
                 made.map_err(Failure::storage)?;
                 Some(generated)
             }
@@ -65,12 +65,12 @@ impl Secrets {
 
 fn read_file(path: &Path) -> Result<Secret, String> {
     if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
-        return Err(format!("{} is read many times, so it must be a regular file", path.display()));
+        return Err(format!("{} must be a regular file, because it is reread", path.display()));
     }
     Secret::read_token(path).map_err(|error| error.to_string())
 }
 
-/// Keeps an existing token, so that a cluster can start on a full disk.
+/// Creates the token file. An existing token is kept, so that a cluster can start on a full disk.
 fn ensure_token(path: &Path) -> io::Result<()> {
     if Secret::read_token(path).is_err() {
         let mut options = File::options();

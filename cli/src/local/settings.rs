@@ -1,4 +1,4 @@
-//! Pure. What a start of `ringkv local` runs with: its options, and what the directory says.
+//! Pure. Merges the options of `ringkv local` with the settings saved in the data directory.
 
 use handoff::ClusterId;
 
@@ -10,7 +10,7 @@ pub(super) const DEFAULT_RESP_PORT: u16 = 6379;
 pub(super) const DEFAULT_HTTP_PORT: u16 = 5000;
 pub(super) const DEFAULT_VIRTUAL_NODES: u16 = 100;
 
-/// The cluster to run, and what the user should be told about it.
+/// The cluster to run, and notes for the user about options that were ignored.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Settings {
     pub(super) cluster: ClusterFile,
@@ -19,8 +19,8 @@ pub(super) struct Settings {
     pub(super) notes: Vec<String>,
 }
 
-/// A new cluster as the options want it, or the stored one. What a ring is made of was fixed when
-/// it was made; anything else can be changed at each start.
+/// Returns the settings of a new cluster, or the stored settings with the options applied. The
+/// options for shard count and token placement only apply to a new cluster.
 pub(super) fn resolve(
     args: &LocalArgs,
     stored: Option<ClusterFile>,
@@ -58,16 +58,16 @@ fn kept(args: &LocalArgs, stored: ClusterFile) -> Settings {
     let servers = stored.wanted.len();
     if let Some(nodes) = args.nodes.filter(|nodes| usize::from(*nodes) != servers) {
         notes.push(format!(
-            "this directory holds a cluster of {servers}, which wins over --shards {nodes}; \
-             `ringkv scale {nodes}` changes it"
+            "ignoring --shards {nodes} because the existing cluster has {servers}; \
+             run `ringkv scale {nodes}` to resize it"
         ));
     }
     if args.placement.is_some_and(|placement| placement != stored.placement)
         || args.virtual_nodes.is_some_and(|tokens| tokens != stored.virtual_nodes)
     {
         notes.push(format!(
-            "the ring of this directory was made with {:?} placement and {} virtual nodes, \
-             and keeps them",
+            "the existing cluster keeps its {:?} placement and {} virtual nodes; \
+             these cannot be changed",
             stored.placement, stored.virtual_nodes
         ));
     }
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_start_keeps_what_the_first_one_made() {
+    fn a_restart_keeps_the_saved_settings() {
         let made =
             check("--nodes 5 --resp-port 7000 --durability everysec --leases false", None).cluster;
         assert!(made.no_leases);
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bound_on_moves_is_kept_until_it_is_taken_back() {
+    fn the_rate_limit_is_kept_until_it_is_removed() {
         let rate = |line, stored| check(line, stored).cluster;
         let bounded = rate("--max-bytes-per-second 1024", None);
         assert_eq!(bounded.max_bytes_per_second, Some(1_024));

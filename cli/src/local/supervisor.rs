@@ -1,4 +1,4 @@
-//! Shell. The life of a local cluster: everything started, watched, and stopped in order.
+//! Shell. Starts the components of a local cluster, reports on them, and shuts them down in order.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -30,35 +30,35 @@ use crate::copy_news::CopyNews;
 use crate::failure::Failure;
 use crate::reasons::{self, Reasons};
 
-/// How long the router may take to end before its process is killed.
+/// How long the router may take to shut down before its process is killed.
 const ROUTER_GRACE: Duration = Duration::from_secs(12);
-/// How often it is looked whether all servers are ready, and how far a change is.
+/// Interval between polls for readiness and rebalance progress.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 const POLL_LOGS_EVERY: Duration = Duration::from_millis(250);
-/// After how long a user is told what a start waits for, and how often what has changed in that.
+/// Delay before a slow start reports what it is waiting for, and between updates of that report.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What a cluster is told at each start, beside what it keeps.
+/// The settings of one run that are not saved in cluster.json.
 pub(super) struct Surroundings {
-    /// Where HTTP clients connect, and the address for Redis clients.
+    /// The HTTP listen address. Redis clients use the same IP address.
     pub(super) public: SocketAddr,
-    /// Where the coordinator answers; 0 is any free port.
+    /// The coordinator's port, or 0 for any free port.
     pub(super) coordinator_port: u16,
-    /// The address of coordinator and servers for each other.
+    /// The IP address at which the coordinator and the shards reach each other.
     pub(super) reached_at: IpAddr,
-    /// Redis clients at a time.
+    /// Maximum number of connected Redis clients.
     pub(super) clients_max: usize,
     pub(super) secrets: Secrets,
-    /// Where the router and the servers run.
+    /// Whether the router and the hosts run in this process or in child processes.
     pub(super) place: Place,
-    /// Whether a new cluster gets them.
+    /// Whether a new cluster is created with hash tags.
     pub(super) hash_tags: bool,
-    /// For so long a copy may be missing before another host gets one.
+    /// How long a replica may be missing before it is replaced on another host.
     pub(super) replace_after: Duration,
     pub(super) console: Console,
 }
 
-/// Runs the cluster until it is asked to stop.
+/// Runs the cluster until a shutdown signal arrives.
 pub(super) async fn run(
     data: DataDir,
     cluster: ClusterFile,
@@ -77,8 +77,8 @@ pub(super) async fn run(
     } = surroundings;
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, coordinator_port))
         .await
-        .context("listen on the loopback address")?;
-    let address = listener.local_addr().context("find the coordinator's address")?;
+        .context("cannot listen on the loopback address")?;
+    let address = listener.local_addr().context("cannot get the coordinator's address")?;
     let coordinator_url = net::http::url_of(SocketAddr::new(reached_at, address.port()));
 
     let store = FileRingStore::new(data.ring_document());
@@ -96,8 +96,8 @@ pub(super) async fn run(
         .await
         .map_err(|error| Failure::storage(error.into()))?;
     resume_change(&coordinator, &wanted)?;
-    // One listener until the end: what is asked while another takes its place would be lost.
-    let mut signals = Shutdown::listen(false).context("listen for signals")?;
+    // Use one listener throughout, because a signal could be lost while it is being replaced.
+    let mut signals = Shutdown::listen(false).context("cannot listen for signals")?;
 
     let controller =
         Arc::new(Controller::new(Arc::clone(&fleet), coordinator, addresses, replace_after));
@@ -134,7 +134,7 @@ fn coordinator_config(cluster: &ClusterFile) -> CoordinatorConfig {
     }
 }
 
-/// Takes up a change that was accepted, and that the ring document does not yet say.
+/// Resumes a change that cluster.json records but the ring document does not yet reflect.
 fn resume_change(coordinator: &Coordinator, wanted: &[String]) -> Result<(), Failure> {
     let settled = |result: Result<_, ChangeError>| match result {
         Ok(_) | Err(ChangeError::AlreadyMember(_) | ChangeError::UnknownServer { .. }) => Ok(()),
@@ -166,7 +166,7 @@ fn router_arguments(
     words.chain(limits.router_options().map(OsString::from)).chain(secrets.options()).collect()
 }
 
-/// Says once that the cluster serves, and until then what is waited for.
+/// Prints the ready banner once the cluster serves. Until then, reports what it is waiting for.
 async fn announce(
     controller: &Controller,
     resp: SocketAddr,
@@ -202,7 +202,7 @@ fn is_serving(status: &Status) -> bool {
     started && !status.servers.is_empty() && status.servers.iter().all(|server| server.ready)
 }
 
-/// Shows the errors that other processes log. Never returns.
+/// Prints the errors that child processes log. Never returns.
 async fn show_errors(logs: &mut Logs, console: &Console) {
     loop {
         sleep(POLL_LOGS_EVERY).await;
@@ -210,7 +210,7 @@ async fn show_errors(logs: &mut Logs, console: &Console) {
     }
 }
 
-/// Shows changes of the ring as they go on, and what they wait for.
+/// Displays rebalance progress, replica changes and reasons for waiting. Never returns.
 async fn watch(controller: Arc<Controller>, console: Console, url: String) {
     let mut view = ProgressView::new(console);
     let (mut reasons, mut copies) = (Reasons::default(), CopyNews::default());
@@ -228,16 +228,16 @@ async fn watch(controller: Arc<Controller>, console: Console, url: String) {
     }
 }
 
-/// The router first, so that no client sees a server go. A second signal ends the waiting:
-/// processes then end by themselves, and parts of this one as in a crash.
+/// Stops the router first, so that clients never see a shard go down. A second signal ends the
+/// wait: child processes then shut down on their own, and in-process components stop as in a crash.
 async fn stop(router: Keeper, fleet: &Fleet, console: &Console, mut signals: Shutdown) {
-    console.say("stopping; once more Ctrl-C does not wait for the servers");
+    console.say("stopping; press Ctrl-C again to exit immediately");
     let stopping = async {
         router.stop(ROUTER_GRACE).await;
         fleet.stop().await;
     };
     tokio::select! {
-        () = stopping => console.say("stopped; the same command starts it again"),
+        () = stopping => console.say("stopped; run the same command to start the cluster again"),
         _ = signals.asked() => {}
     }
 }

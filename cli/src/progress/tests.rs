@@ -5,7 +5,7 @@ use rebalance::{HandoffProgress, HandoffState, PairProgress, Rebalance};
 
 use super::Tracker;
 
-/// A change from three to four servers; each server gives (moved, total) keys of 1 KiB to kv-3.
+/// A rebalance from three to four shards. Each source sends (moved, total) keys of 1 KiB to kv-3.
 fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
     let handoff = |(source, state, keys_moved, keys_total): &(&str, _, u64, u64)| HandoffProgress {
         id: HandoffId(1),
@@ -42,7 +42,7 @@ fn rebalance(handoffs: &[(&str, HandoffState, u64, u64)]) -> Rebalance {
     }
 }
 
-/// How much of 1,000 keys was seen to have moved, and when.
+/// A tracker that has observed these (milliseconds, keys moved) samples, out of 1,000 keys.
 fn observed(looks: &[(u64, u64)]) -> Tracker {
     let copying = |keys| rebalance(&[("kv-0", HandoffState::Copying, keys, 1_000)]);
     let mut tracker = Tracker::new(Duration::ZERO, &copying(0));
@@ -55,7 +55,7 @@ fn observed(looks: &[(u64, u64)]) -> Tracker {
 #[test]
 fn rate_and_time_left_follow_the_observations() {
     let tracker = observed(&[(1_000, 100)]);
-    assert_eq!(tracker.title(), "rebalance 3 -> 4 servers");
+    assert_eq!(tracker.title(), "rebalance 3 -> 4 shards");
     let text = "100/1,000 keys  100.0 KiB  handoffs 0/1  100.0 KiB/s  ETA 9.0 s";
     assert_eq!(tracker.whole().text(), text);
     let pair = tracker.pairs().next().expect("one pair");
@@ -65,7 +65,7 @@ fn rate_and_time_left_follow_the_observations() {
 }
 
 #[test]
-fn one_look_or_one_chunk_is_no_rate() {
+fn no_rate_is_shown_after_one_sample_or_one_chunk() {
     assert_eq!(observed(&[]).whole().text(), "0/1,000 keys  0 B  handoffs 0/1");
     for too_close in [1, 100] {
         let text = observed(&[(too_close, 100)]).whole().text();
@@ -79,14 +79,14 @@ fn one_look_or_one_chunk_is_no_rate() {
 }
 
 #[test]
-fn more_keys_than_estimated_are_no_overflow() {
+fn moving_more_keys_than_estimated_raises_the_total() {
     let tracker = observed(&[(1, 1_200)]);
     assert_eq!(tracker.whole().keys, (1_200, 1_200));
     assert_eq!(tracker.pairs().next().expect("one pair").keys, (1_200, 1_200));
 }
 
 #[test]
-fn the_summary_adds_up_by_server() {
+fn the_summary_has_totals_for_each_shard() {
     let done = rebalance(&[
         ("kv-0", HandoffState::Done, 1_500, 1_500),
         ("kv-1", HandoffState::Done, 1, 1),
@@ -95,11 +95,11 @@ fn the_summary_adds_up_by_server() {
     assert_eq!(
         Tracker::new(Duration::ZERO, &done).summary(),
         [
-            "rebalance 3 -> 4 servers done in 2.4 s: 1,501 keys (1.5 MiB) moved; \
+            "rebalance 3 -> 4 shards done in 2.4 s: 1,501 keys (1.5 MiB) moved; \
              1 handoff cancelled",
-            "  kv-0  gave 1,500 keys",
-            "  kv-1  gave 1 key",
-            "  kv-3  got 1,501 keys",
+            "  kv-0  sent 1,500 keys",
+            "  kv-1  sent 1 key",
+            "  kv-3  received 1,501 keys",
         ]
     );
 }

@@ -1,4 +1,4 @@
-//! What is committed and derived from the program is up to date.
+//! Checks that the committed files that are derived from the program are up to date.
 
 use std::{env, fs};
 
@@ -43,7 +43,7 @@ fn charts_have_the_version_of_the_binary() {
     }
 }
 
-/// What the chart passes on without describing its parts has all of them.
+/// An object that the chart passes through without a schema covers all of its fields.
 #[test]
 fn every_field_of_a_cluster_can_be_set_by_its_chart() {
     let schema = &crd_version("v1alpha1")["schema"]["openAPIV3Schema"];

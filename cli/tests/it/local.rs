@@ -12,7 +12,7 @@ use crate::{Running, command, exchange, free_port, http, until};
 
 const PASSWORD: &str = "open-sesame";
 
-/// A cluster that runs from a link to the program, so that a test can replace the file.
+/// A cluster that runs from a hard link to the binary, so that a test can replace the file.
 struct Cluster {
     process: Running,
     resp: u16,
@@ -42,7 +42,7 @@ impl Cluster {
             .stderr(output)
             .spawn();
         let cluster = Self { process: Running(child.expect("runs")), resp, http, coordinator, dir };
-        until("it is ready", || cluster.read("output").contains("ringkv is ready"));
+        until("the cluster is ready", || cluster.read("output").contains("ringkv is ready"));
         cluster
     }
 
@@ -63,17 +63,17 @@ impl Cluster {
         serde_json::from_str(&self.run("status --json")).expect("JSON")
     }
 
-    /// The servers as of the first status that says `converged`.
+    /// Waits until the cluster has converged, and returns its shards.
     fn converged(&self) -> Vec<Value> {
         let mut status = Value::Null;
-        until("it has converged", || {
+        until("the cluster has converged", || {
             status = self.status();
             status["state"] == "converged"
         });
         status["servers"].as_array().expect("servers").clone()
     }
 
-    /// The replies to commands of a client that has logged in.
+    /// Authenticates, sends the commands, and returns their replies.
     fn ask(&self, commands: &str) -> String {
         let request = format!("AUTH {PASSWORD}\r\n{commands}\r\nQUIT\r\n");
         let replies = exchange(self.resp, &request).expect("replies");
@@ -109,7 +109,7 @@ impl Cluster {
         kill_process(Pid::from_child(&self.process.0), Signal::TERM).expect("it runs");
         assert!(self.process.0.wait().expect("a child").success());
         let (output, token) = (self.read("output"), self.read("data/cluster.token"));
-        assert!(!output.contains("starting it again"), "{output}");
+        assert!(!output.contains("restarting it"), "{output}");
         assert!(!output.contains(PASSWORD) && !output.contains(token.trim()), "{output}");
     }
 }
@@ -148,7 +148,7 @@ fn replicas_start_with_the_password_after_the_program_was_replaced() {
         assert_eq!(hosts, Some(3), "{server}");
     }
     cluster.check_locked();
-    until("the router knows of the followers", || cluster.ask("WAIT 1 0") == ":1\r\n");
+    until("the router reports the followers", || cluster.ask("WAIT 1 0") == ":1\r\n");
     assert_eq!(cluster.ask("INCR a\r\nWAIT 2 10"), ":2\r\n:1\r\n");
 
     cluster.run("copies 1 --no-wait");

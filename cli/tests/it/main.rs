@@ -1,4 +1,4 @@
-//! The program as its users meet it.
+//! Integration tests that run the `ringkv` binary.
 
 use std::io::{Read as _, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -14,10 +14,10 @@ mod repository;
 mod signals;
 mod usage;
 
-/// No test waits longer for one condition.
+/// How long a test waits for one condition.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A running ringkv, which does not outlive its test.
+/// A `ringkv` process that is killed when this value is dropped.
 struct Running(Child);
 
 impl Running {
@@ -28,7 +28,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        // It may have ended already.
+        // The process may have exited already.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -40,13 +40,13 @@ fn command(arguments: &str) -> Command {
     command
 }
 
-/// What it prints.
+/// Runs `ringkv` and returns its standard output.
 fn printed(arguments: &str) -> String {
     String::from_utf8(command(arguments).output().expect("runs").stdout).expect("UTF-8")
 }
 
-/// What a listener on this machine answers until it ends the connection; `None` where nobody
-/// listens.
+/// Sends a request to a loopback port and reads until the connection closes. Returns `None` on any
+/// I/O error.
 fn exchange(port: u16, request: &str) -> Option<String> {
     let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, port)).ok()?;
     stream.write_all(request.as_bytes()).ok()?;
@@ -55,7 +55,7 @@ fn exchange(port: u16, request: &str) -> Option<String> {
     Some(answer)
 }
 
-/// The head and body that answer an HTTP request without a body.
+/// Sends an HTTP request without a body, and returns the raw response.
 fn http(port: u16, method: &str, path: &str) -> Option<String> {
     let head = "HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n";
     exchange(port, &format!("{method} {path} {head}"))
@@ -64,12 +64,12 @@ fn http(port: u16, method: &str, path: &str) -> Option<String> {
 fn until(what: &str, mut condition: impl FnMut() -> bool) {
     let limit = Instant::now() + PATIENCE;
     while !condition() {
-        assert!(Instant::now() < limit, "not in time: {what}");
+        assert!(Instant::now() < limit, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// A port where nobody listens.
+/// Returns a loopback port that is currently free.
 fn free_port() -> u16 {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
     listener.local_addr().expect("bound").port()

@@ -1,4 +1,4 @@
-//! A router process and the signals that end it.
+//! How a router process handles shutdown signals.
 
 use rustix::process::{Pid, Signal, kill_process};
 
@@ -17,7 +17,7 @@ impl Router {
             "router --coordinator http://127.0.0.1:1 --threads 1 --resp 127.0.0.1:{resp} \
              --http 127.0.0.1:{http} --drain-delay-ms {drain_delay_ms}"
         ));
-        until("it listens", || exchange(resp, "PING\r\nQUIT\r\n").is_some());
+        until("the router listens", || exchange(resp, "PING\r\nQUIT\r\n").is_some());
         Self { process, resp, http }
     }
 
@@ -26,24 +26,24 @@ impl Router {
     }
 
     fn is_leaving(&self) -> bool {
-        let ready = http(self.http, "GET", "/readyz").expect("an answer");
+        let ready = http(self.http, "GET", "/readyz").expect("a response");
         ready.starts_with("HTTP/1.1 503 ") && ready.contains("leaving")
     }
 
     fn ends_well(&mut self) {
         let child = &mut self.process.0;
-        until("it ends", || child.try_wait().expect("a child").is_some());
+        until("the router exits", || child.try_wait().expect("a child").is_some());
         assert!(child.wait().expect("a child").success());
     }
 }
 
 #[test]
-fn a_router_goes_on_for_its_delay_and_a_second_signal_ends_that() {
+fn a_router_serves_during_its_drain_delay_until_a_second_signal() {
     for second in [Signal::TERM, Signal::INT] {
         let mut router = Router::start(1_000_000);
         assert!(!router.is_leaving());
         router.signal(Signal::TERM);
-        until("it says that it leaves", || router.is_leaving());
+        until("the router reports that it is draining", || router.is_leaving());
         let answer = exchange(router.resp, "PING\r\nQUIT\r\n");
         assert_eq!(answer.as_deref(), Some("+PONG\r\n+OK\r\n"), "new clients are served");
         router.signal(second);
@@ -52,7 +52,7 @@ fn a_router_goes_on_for_its_delay_and_a_second_signal_ends_that() {
 }
 
 #[test]
-fn without_a_delay_a_router_ends_at_once() {
+fn without_a_delay_a_router_exits_immediately() {
     let mut router = Router::start(0);
     router.signal(Signal::TERM);
     router.ends_well();

@@ -1,4 +1,4 @@
-//! Answers, errors and exit codes that need no running server.
+//! Output, errors and exit codes of commands that need no running cluster.
 
 use std::net::{Ipv4Addr, TcpListener};
 
@@ -11,7 +11,7 @@ fn check_fails(arguments: &str, code: i32, says: &[&str]) {
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(code), "ringkv {arguments}: {stderr}");
     for text in says {
-        assert!(stderr.contains(text), "ringkv {arguments} does not say {text:?}: {stderr}");
+        assert!(stderr.contains(text), "ringkv {arguments} did not print {text:?}: {stderr}");
     }
 }
 
@@ -19,7 +19,7 @@ fn check_fails(arguments: &str, code: i32, says: &[&str]) {
 fn a_computed_ring_is_a_table_or_json() {
     let table = printed("ring --nodes 3 --keys 1000");
     let lines: Vec<&str> = table.lines().collect();
-    assert_eq!(lines[0], "server  arc share  keys");
+    assert_eq!(lines[0], "shard  ring share  keys");
     assert!(lines[1].starts_with("kv-0") && lines[3].starts_with("kv-2"), "{table}");
     assert!(lines[5].starts_with("max/mean"), "{table}");
 
@@ -34,7 +34,7 @@ fn a_computed_ring_is_a_table_or_json() {
 }
 
 #[test]
-fn wrong_usage_is_64() {
+fn usage_errors_exit_with_64() {
     for arguments in [
         "",
         "frobnicate",
@@ -69,7 +69,7 @@ fn wrong_usage_is_64() {
 }
 
 #[test]
-fn help_is_no_failure_and_has_examples() {
+fn help_succeeds_and_has_examples() {
     for command in ["local", "status", "scale", "plan", "ring", "node", "router", "crd"] {
         let help = printed(&format!("help {command}"));
         assert!(help.contains("\nExamples:\n"), "{command}: {help}");
@@ -78,7 +78,7 @@ fn help_is_no_failure_and_has_examples() {
 }
 
 #[test]
-fn no_cluster_is_69_and_says_how_to_start_one() {
+fn an_unreachable_cluster_exits_with_69_and_explains_how_to_start_one() {
     let port = free_port();
     for command in ["status", "ring", "scale 5", "plan --replicas 5"] {
         let arguments = format!("{command} --url http://127.0.0.1:{port}");
@@ -88,7 +88,7 @@ fn no_cluster_is_69_and_says_how_to_start_one() {
 }
 
 #[test]
-fn a_port_in_use_is_69_and_nothing_is_started() {
+fn a_port_in_use_exits_with_69_and_nothing_is_started() {
     let directory = tempfile::tempdir().expect("a directory");
     let data = directory.path().join("data");
     let holder = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
@@ -98,13 +98,13 @@ fn a_port_in_use_is_69_and_nothing_is_started() {
         (format!("--http-port {taken} --resp-port {}", free_port()), "--http-port"),
     ] {
         let arguments = format!("local --data {} {options}", data.display());
-        check_fails(&arguments, 69, &[&format!("port {taken} is taken"), option, "ss -ltnp"]);
-        assert!(!data.join("cluster.json").exists(), "nothing was decided");
+        check_fails(&arguments, 69, &[&format!("port {taken} is in use"), option, "ss -ltnp"]);
+        assert!(!data.join("cluster.json").exists(), "nothing was persisted");
     }
 }
 
 #[test]
-fn damaged_or_later_cluster_files_are_74() {
+fn damaged_or_newer_cluster_files_exit_with_74() {
     let directory = tempfile::tempdir().expect("a directory");
     for (content, says) in [("{", "not readable"), (r#"{"format": 99}"#, "format 99")] {
         std::fs::write(directory.path().join("cluster.json"), content).expect("writable");
@@ -114,7 +114,7 @@ fn damaged_or_later_cluster_files_are_74() {
 }
 
 #[test]
-fn files_of_secrets_are_read_before_anything_begins() {
+fn secret_files_are_validated_before_startup() {
     let directory = tempfile::tempdir().expect("a directory");
     let path = |name: &str| directory.path().join(name).display().to_string();
     std::fs::write(path("empty"), "\n").expect("writable");

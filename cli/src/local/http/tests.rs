@@ -24,8 +24,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const FOREIGN: &[u8] = b"POST /add-server HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
     origin: http://example.org\r\ncontent-length: 0\r\n\r\n";
 
-/// Sends requests, one after the other, to a coordinator of two servers that do not run. Checks
-/// each answer's status and a part of its text; answers what is kept as wanted at the end.
+/// Sends the requests in order to a coordinator whose two shards are not running, and checks the
+/// status and a fragment of each response. Returns the desired shards afterwards.
 fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
     let directory = tempfile::tempdir().expect("a directory");
     let data = DataDir::open(directory.path()).expect("free");
@@ -51,27 +51,27 @@ fn check(requests: &[(&str, &str, &str, u16, &str)]) -> Vec<String> {
             let answer = client.exchange(method.clone(), path, body, PATIENCE).await?;
             let text = String::from_utf8_lossy(answer.body());
             assert_eq!(answer.status().as_u16(), *status, "{method} {path}: {text}");
-            assert!(text.contains(says), "{method} {path} does not say {says:?}: {text}");
+            assert!(text.contains(says), "{method} {path} does not contain {says:?}: {text}");
         }
-        // What a page of somebody else has a browser send is never accepted.
+        // Cross-origin requests from a browser are always rejected.
         let mut page = TcpStream::connect(address).await.expect("a connection");
         page.write_all(FOREIGN).await.expect("sent");
         let mut answer = Vec::new();
-        page.read_to_end(&mut answer).await.expect("an answer");
+        page.read_to_end(&mut answer).await.expect("a response");
         assert!(answer.starts_with(b"HTTP/1.1 403 "), "{}", answer.escape_ascii());
         Ok(fleet.cluster().wanted)
     })
-    .expect("answers")
+    .expect("responses")
 }
 
 #[test]
-fn refused_requests_say_why_and_change_nothing() {
+fn rejected_requests_explain_why_and_change_nothing() {
     let wanted = check(&[
         ("POST", "/remove-server", r#"{"name": "kv-77"}"#, 404, "kv-0, kv-1"),
-        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "last server"),
-        ("POST", "/remove-server", "{", 400, "no JSON object"),
-        ("POST", "/remove-server", "[1, 2]", 400, "no JSON object"),
-        ("POST", "/remove-server", r#"{"name": 5}"#, 400, r#"give a \"name\" (text)"#),
+        ("POST", "/remove-server", r#"{"count": 2}"#, 409, "last shard"),
+        ("POST", "/remove-server", "{", 400, "not a JSON object"),
+        ("POST", "/remove-server", "[1, 2]", 400, "not a JSON object"),
+        ("POST", "/remove-server", r#"{"name": 5}"#, 400, r#"expected a \"name\" (string)"#),
         ("POST", "/remove-server", r#"{"nmae": "kv-1"}"#, 400, "unknown field `nmae`"),
         ("POST", "/remove-server", r#"{"count": -1}"#, 400, "expected u16"),
         ("POST", "/remove-server", r#"{"name": "kv-1", "count": 1}"#, 400, "not both"),
@@ -95,7 +95,7 @@ fn refused_requests_say_why_and_change_nothing() {
 }
 
 #[test]
-fn accepted_changes_are_kept_and_retarget_each_other() {
+fn accepted_changes_are_persisted_and_retarget_each_other() {
     let wanted = check(&[
         ("POST", "/add-server", " \n", 202, r#""joining":["kv-2"]"#),
         ("POST", "/add-server", r#"{"count": 2}"#, 202, r#""joining":["kv-3","kv-4"]"#),
@@ -108,17 +108,17 @@ fn accepted_changes_are_kept_and_retarget_each_other() {
 }
 
 #[test]
-fn three_copies_need_three_servers() {
+fn replication_needs_three_shards() {
     let wanted = check(&[
-        ("POST", "/copies", r#"{"copies": 2}"#, 400, "give 1 or 3"),
+        ("POST", "/copies", r#"{"copies": 2}"#, 400, "must be 1 or 3"),
         ("POST", "/copies", r#"{"copies": 3}"#, 409, "`ringkv scale 3`"),
         ("POST", "/add-server", "", 202, "kv-2"),
         ("POST", "/copies", r#"{"copies": 3}"#, 202, "{}"),
-        ("POST", "/remove-server", "", 409, "3 servers at least, not 2"),
+        ("POST", "/remove-server", "", 409, "at least 3 shards, not 2"),
         ("POST", "/remove-server", r#"{"name": "kv-0"}"#, 409, "`ringkv copies 1`"),
         ("POST", "/remove-server", r#"{"count": 2}"#, 409, "not 1"),
         ("POST", "/scale", r#"{"servers": 2}"#, 409, "`ringkv copies 1`"),
-        ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no such last"),
+        ("POST", "/accept-lost-copies", r#"{"name": "kv-0", "host": "kv-1"}"#, 409, "no surviving"),
     ]);
     assert_eq!(wanted, ["kv-0", "kv-1", "kv-2"]);
 }
