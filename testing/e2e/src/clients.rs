@@ -1,4 +1,4 @@
-//! Shell. Clients that write and read until they are told to stop, and write all of it down.
+//! Shell. Clients that read and write until they are stopped, and record every operation.
 
 mod all_keys;
 mod answers;
@@ -19,78 +19,75 @@ use crate::sequence;
 pub use all_keys::{finish, read_all, start_filled, write_all};
 use answers::{Write, read_of, write_of};
 
-/// Half of the operations on registers are about so many, so that clients meet.
+/// Half of all register operations go to this many keys, so that clients contend.
 const HOT_REGISTERS: u32 = 64;
-/// Lists, and keys of one writer, in each generation.
+/// Lists and single-writer keys per generation.
 const LISTS: u32 = 40;
 const SEQUENCES: u32 = 8;
 const COUNTERS: u32 = 60;
-/// After so many operations lists and sequences are long enough, and new ones take their place.
+/// After this many operations, new lists and sequences replace the old ones to limit their length.
 const OPERATIONS_A_GENERATION: u64 = 15_000;
-/// APPEND as a script, in two steps between which nobody may come.
+/// APPEND as a read-modify-write script, which is correct only if scripts are atomic.
 const APPEND: &str = "redis.call('SET', KEYS[1], (redis.call('GET', KEYS[1]) or '') .. ARGV[1]) \
     return redis.call('STRLEN', KEYS[1])";
-/// Keys of one MSET or MGET.
+/// Keys per MSET or MGET.
 const GROUP: u32 = 4;
-/// Commands in one pipeline when all keys are written or read.
+/// Pipeline depth when writing or reading all keys.
 pub(crate) const PIPELINE: usize = 256;
-/// The longest life of a value that expires.
+/// The longest TTL that a client sets.
 pub(crate) const MAX_LIFE: Duration = Duration::from_secs(3);
-/// How long a client waits before it connects again.
 const RECONNECT_AFTER: Duration = Duration::from_millis(50);
-/// How long a client may take to finish its operation.
+/// Timeout for a stopping client to finish its current operation.
 const STOPPED_WITHIN: Duration = Duration::from_secs(60);
 
-/// What the clients do.
+/// The parameters of a workload.
 #[derive(Clone, Copy, Debug)]
 pub struct Plan {
     /// Registers are numbered `0 .. keys`.
     pub keys: u32,
-    /// How many clients.
+    /// The number of clients.
     pub clients: u16,
-    /// Bytes of a value: exactly when all are written, and on average afterwards.
+    /// Value size in bytes: exact for the initial writes, and the average afterwards.
     pub value_bytes: usize,
-    /// Where the choices begin; the same seed makes the same choices.
+    /// Seeds the clients' random choices.
     pub seed: u64,
-    /// On which keys.
+    /// The kinds of keys to use.
     pub work: Work,
-    /// The shortest time between two operations of a client; without one they work as fast as they
-    /// can.
+    /// The minimum interval between a client's operations, or `None` for no rate limit.
     pub pace: Option<Duration>,
 }
 
 impl Plan {
-    /// Four clients on so many registers with values of so many bytes.
+    /// A workload of four clients on `keys` registers.
     #[must_use]
     pub const fn registers(keys: u32, value_bytes: usize) -> Self {
         Self { keys, clients: 4, value_bytes, seed: 1, work: Work::Registers, pace: None }
     }
 }
 
-/// On which keys clients work.
+/// The kinds of keys that a workload uses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Work {
-    /// Registers only: the keys are always the same.
+    /// Only registers, so the set of keys never changes.
     Registers,
-    /// Lists, counters and sequences as well.
+    /// Registers, lists, counters and sequences.
     All,
 }
 
-/// What all clients share.
 #[derive(Default)]
 struct Shared {
     stop: Cell<bool>,
     operations: Cell<u64>,
 }
 
-/// Clients at work.
+/// A running set of clients.
 pub struct Clients {
     shared: Rc<Shared>,
     workers: Vec<JoinHandle<History>>,
 }
 
 impl Clients {
-    /// Starts them on the current `LocalSet`; `address` is that of the router.
+    /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(plan: Plan, address: &str, history: &History) -> Self {
         let shared = Rc::new(Shared::default());
@@ -112,16 +109,16 @@ impl Clients {
         Self { shared, workers }
     }
 
-    /// Operations that were answered without an error.
+    /// The number of successful operations so far.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.shared.operations.get()
     }
 
-    /// Lets the clients finish their operation, and adds what they did to the history.
+    /// Lets each client finish its current operation, then merges its records into `history`.
     ///
     /// # Errors
-    /// A client panicked, or does not end.
+    /// Fails if a client panicked or does not stop in time.
     pub async fn stop(self, history: &mut History) -> anyhow::Result<()> {
         self.shared.stop.set(true);
         for worker in self.workers {
@@ -133,11 +130,10 @@ impl Clients {
 
 struct Command {
     words: Vec<Vec<u8>>,
-    /// Its keys, and what it writes to each, if it does.
+    /// The command's keys, each with its write, or `None` for a read.
     keys: Vec<(Key, Option<Write>)>,
 }
 
-/// How a command ended.
 enum End {
     Done(Answer),
     Refused,
@@ -151,7 +147,7 @@ struct Worker {
     number: u16,
     random: Random,
     written: u32,
-    /// Sequences in which a write had an unknown outcome: it may still be on its way.
+    /// Sequences that are no longer written, because a write of unknown outcome may be in flight.
     given_up: BTreeSet<Key>,
     client: Option<Client>,
     history: History,
@@ -187,7 +183,7 @@ impl Worker {
         self.history
     }
 
-    /// Sends commands at once, and writes down how each ended.
+    /// Sends `commands` as one pipeline and records their outcomes.
     async fn carry_out(&mut self, commands: Vec<Command>) -> Vec<End> {
         let called = self.history.now();
         let ends = self.send(&commands, called).await;
@@ -197,15 +193,15 @@ impl Worker {
         ends
     }
 
-    /// Reads a list and puts a token behind it, in a transaction that watches it: if that missed a
-    /// change, the token of somebody else would be lost.
+    /// Reads a list and appends a token at the observed length, under WATCH. If WATCH missed a
+    /// change, this would overwrite another client's token.
     async fn append_unless_changed(&mut self) {
         let key = self.some_list();
         let alone = |name: &str, write| Command {
             words: vec![name.as_bytes().to_vec()],
             keys: vec![(key, Some(write))],
         };
-        // The last transaction may have ended before its EXEC.
+        // The previous transaction may have been abandoned before its EXEC.
         let unwatch = alone("UNWATCH", Write::Nothing);
         let watch = self.write("WATCH", key, Write::Nothing, &[]);
         let ends = self.carry_out(vec![unwatch, watch, self.read("GET", &[key])]).await;
@@ -232,7 +228,7 @@ impl Worker {
         self.client.is_some()
     }
 
-    /// One command on a register or on several, or a pipeline.
+    /// Picks a single-key command, a multi-key command or a pipeline on registers.
     fn on_registers(&mut self) -> Vec<Command> {
         let keys = self.plan.keys;
         let is_hot = self.random.below(2) == 0;
@@ -291,7 +287,7 @@ impl Worker {
         if self.random.below(3) == 0 || self.given_up.contains(&own) {
             let writer = self.random.below(u32::from(self.plan.clients));
             let writer = u16::try_from(writer).unwrap_or(self.number);
-            // Sometimes a key that is written no more: a write of it may still be on the way.
+            // Sometimes read the previous generation, which may still have a write in flight.
             let back = u32::from(self.random.below(4) == 0);
             return self
                 .read("GET", &[Key::Sequence(writer, generation.saturating_sub(back), number)]);
@@ -324,7 +320,7 @@ impl Worker {
         command
     }
 
-    /// Gives each of these registers a value.
+    /// Builds a command that writes a new value to each register.
     fn set(&mut self, name: &str, keys: &[Key]) -> Command {
         let mut command = Command { words: vec![name.as_bytes().to_vec()], keys: vec![] };
         for key in keys {
@@ -355,8 +351,8 @@ impl Worker {
         value_bytes(value, self.random.below(most) as usize)
     }
 
-    /// Sends commands at once; how each ended. Errors are written down, and a connection that
-    /// breaks is given up.
+    /// Sends `commands` as one pipeline and returns their outcomes. Records errors, and drops the
+    /// connection if it breaks.
     async fn send(&mut self, commands: &[Command], called: u64) -> Vec<End> {
         let Some(mut client) = self.client.take() else { return Vec::new() };
         let frames = commands.iter().flat_map(|command| {
@@ -372,7 +368,7 @@ impl Worker {
             };
             let (kind, text) = match answer {
                 Ok(Answer::Error(text)) => (ErrorKind::of_answer(&text), text),
-                // EXEC, when what was watched has changed.
+                // EXEC replies nil if a watched key has changed.
                 Ok(Answer::Bulk(None)) if command.keys.iter().any(|(_, write)| write.is_some()) => {
                     ends.push(End::Refused);
                     continue;
@@ -399,7 +395,7 @@ impl Worker {
     }
 
     fn record(&mut self, command: Command, end: &End, called: u64) {
-        // Parts of a command over several keys may have been applied all the same.
+        // A rejected multi-key command may still have been applied in part.
         let is_refused = matches!(end, End::Refused) && command.keys.len() == 1;
         for (index, (key, write)) in command.keys.into_iter().enumerate() {
             let answer = match end {
@@ -421,7 +417,7 @@ impl Worker {
                 None if write.is_some() => {}
                 Some(action) => self.history.record(key, action, called),
                 None => {
-                    let text = format!("strange: {answer:?}");
+                    let text = format!("unexpected reply: {answer:?}");
                     self.history.record_error(ErrorKind::Answer, &[key], called, text);
                 }
             }
@@ -429,12 +425,12 @@ impl Worker {
     }
 }
 
-/// A token as it stands in a list.
+/// Encodes a token as it is stored in a list.
 fn text_of(token: u32) -> Vec<u8> {
     format!("{token:08x};").into_bytes()
 }
 
-/// The bytes of a value: its number in 16 hexadecimal digits, then filling.
+/// Encodes a value as 16 hexadecimal digits, padded to `length` bytes.
 fn value_bytes(value: u64, length: usize) -> Vec<u8> {
     let mut bytes = format!("{value:016x}").into_bytes();
     bytes.resize(length.max(16), b'.');

@@ -1,4 +1,4 @@
-//! Shell. Starts `ringkv local` in a directory of its own, and kills it or parts of it.
+//! Shell. Runs `ringkv local` in a temporary directory, and stops or kills its processes.
 
 use std::fs::{self, File, OpenOptions};
 use std::net::TcpListener;
@@ -22,39 +22,38 @@ mod options;
 
 pub use options::Options;
 
-/// How long a cluster may take to serve after its start.
+/// Timeout for a cluster to start or exit.
 const READY_WITHIN: Duration = Duration::from_secs(60);
-/// How long a change of the ring may take when nothing slows it.
+/// Timeout for an unthrottled rebalance.
 pub const SETTLED_WITHIN: Duration = Duration::from_secs(120);
-/// How long a change may take to have moved something.
+/// Timeout for a rebalance to move its first keys.
 const HALF_WAY_WITHIN: Duration = Duration::from_secs(30);
-/// Where the ports of clusters are taken from.
 const PORTS: std::ops::Range<u16> = 7_100..9_900;
-/// How much of the output is shown where something fails.
+/// Lines of the cluster's output to include in an error.
 const OUTPUT_LINES_SHOWN: usize = 60;
 
-/// A running cluster, or one that was killed and can be started again on its data.
+/// A local cluster, which can be stopped or killed and then restarted on the same data.
 pub struct LocalCluster {
-    /// How it is started the next time.
+    /// The options for the next start.
     pub options: Options,
-    /// Where the data is; inside of `directory` unless a test has put it elsewhere before the first
-    /// start.
+    /// The data directory. It is inside a temporary directory unless the test overrides it before
+    /// the first start.
     pub data: PathBuf,
-    /// Where clients speak RESP.
+    /// The router's RESP address.
     pub resp: String,
-    /// Where clients speak HTTP.
+    /// The router's HTTP address.
     pub http: String,
-    /// Where the supervisor itself speaks HTTP.
+    /// The supervisor's HTTP address.
     pub coordinator: String,
     directory: TempDir,
     supervisor: Option<Child>,
 }
 
 impl LocalCluster {
-    /// Starts a cluster in a new directory and waits until all of it serves.
+    /// Starts a cluster in a new directory and waits until it is ready.
     ///
     /// # Errors
-    /// It does not come up; the error shows what it printed.
+    /// Fails if the cluster does not become ready. The error includes its output.
     pub async fn start(options: Options) -> anyhow::Result<Self> {
         let mut cluster = Self::prepare(options)?;
         cluster.launch()?;
@@ -62,10 +61,10 @@ impl LocalCluster {
         Ok(cluster)
     }
 
-    /// Chooses a directory and ports, and starts nothing.
+    /// Chooses a directory and ports without starting the cluster.
     ///
     /// # Errors
-    /// No temporary directory.
+    /// Fails if the directory cannot be created or no port is free.
     pub fn prepare(options: Options) -> anyhow::Result<Self> {
         let directory = tempfile::Builder::new().prefix("ringkv-e2e-").tempdir()?;
         Ok(Self {
@@ -79,18 +78,18 @@ impl LocalCluster {
         })
     }
 
-    /// A connection to the router.
+    /// Connects to the router.
     ///
     /// # Errors
-    /// It takes none.
+    /// Fails if the router does not accept the connection.
     pub async fn client(&self) -> anyhow::Result<Client> {
         Client::connect(&self.resp).await
     }
 
-    /// Starts the processes and does not wait for anything.
+    /// Starts the cluster without waiting for it to become ready.
     ///
     /// # Errors
-    /// The binary cannot be started.
+    /// Fails if the binary cannot be run.
     pub fn launch(&mut self) -> anyhow::Result<()> {
         let log = OpenOptions::new().create(true).append(true).open(self.log_path())?;
         let port = |address: &str| address.rsplit(':').next().unwrap_or_default().to_owned();
@@ -110,10 +109,10 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Waits until as many servers serve as the options say, and nothing moves.
+    /// Waits until the configured number of shards is ready and no rebalance is in progress.
     ///
     /// # Errors
-    /// Not in time, or the process ended.
+    /// Fails on a timeout or if the supervisor exits.
     pub async fn wait_ready(&mut self) -> anyhow::Result<Status> {
         let servers = usize::from(self.options.nodes);
         let ready = wait::until("the cluster is ready", READY_WITHIN, async || {
@@ -125,30 +124,34 @@ impl LocalCluster {
             Ok(Ok(status))
         });
         let ready = ready.await.with_context(|| self.printed())?;
-        ready.map_err(|ended| anyhow::anyhow!("it ended ({ended}); {}", self.printed()))
+        ready.map_err(|ended| anyhow::anyhow!("ringkv exited ({ended}); {}", self.printed()))
     }
 
-    /// The state of the cluster.
+    /// Fetches the cluster's status.
     ///
     /// # Errors
-    /// It does not answer.
+    /// Fails if the request fails.
     pub async fn status(&self) -> anyhow::Result<Status> {
         http::get(&self.http, "/status").await
     }
 
-    /// Where the first server speaks RESP.
+    /// Returns the RESP address of the first shard that has one.
     ///
     /// # Errors
-    /// The cluster does not answer.
+    /// Fails if the status request fails or no shard has an address.
     pub async fn first_server(&self) -> anyhow::Result<String> {
         let status = self.status().await?;
-        status.servers.into_iter().find_map(|server| server.address).context("there is no server")
+        status
+            .servers
+            .into_iter()
+            .find_map(|server| server.address)
+            .context("no shard has an address")
     }
 
-    /// Waits until a condition on the state holds, and returns that state.
+    /// Waits until the status satisfies `condition`, and returns that status.
     ///
     /// # Errors
-    /// Not in time.
+    /// Fails after `limit`.
     pub async fn wait_status(
         &self,
         what: &str,
@@ -163,48 +166,47 @@ impl LocalCluster {
         waited.await.with_context(|| self.printed())
     }
 
-    /// Waits until nothing moves and so many servers are left.
+    /// Waits until exactly the given number of shards is ready and no rebalance is in progress.
     ///
     /// # Errors
-    /// Not in time.
+    /// Fails after [`SETTLED_WITHIN`].
     pub async fn wait_settled(&self, servers: usize) -> anyhow::Result<Status> {
-        let what = format!("{servers} servers, and nothing moves");
+        let what = format!("{servers} shards are ready and no rebalance is in progress");
         self.wait_status(&what, SETTLED_WITHIN, |status| status.is_settled(servers)).await
     }
 
-    /// Waits until a handoff has moved a part of its data, and returns it.
+    /// Waits until a handoff has moved part of its data, and returns that handoff.
     ///
     /// # Errors
-    /// Not in time.
+    /// Fails on a timeout.
     pub async fn wait_half_way(&self) -> anyhow::Result<Handoff> {
         let is_so = |status: &Status| status.handoff_half_way().is_some();
-        let status = self.wait_status("a handoff is half-way", HALF_WAY_WITHIN, is_so).await?;
-        status.handoff_half_way().cloned().context("it was half-way")
+        let status = self.wait_status("a handoff is in progress", HALF_WAY_WITHIN, is_so).await?;
+        status.handoff_half_way().cloned().context("no handoff is in progress")
     }
 
-    /// Asks for a change of the ring, which goes on in the background; what the answer says of it.
+    /// Requests a ring change, which runs in the background. Returns the response body.
     ///
     /// # Errors
-    /// Refused.
+    /// Fails unless the response is 202 Accepted.
     pub async fn change(&self, path: &str, body: Value) -> anyhow::Result<Value> {
         let answer = http::post(&self.http, path, &body).await?;
         ensure!(answer.status == 202, "POST {path}: {} {}", answer.status, answer.text());
         answer.json()
     }
 
-    /// What routers know: the ring document and the addresses of the servers.
+    /// Fetches the routers' view of the cluster: the ring document and the shards' addresses.
     ///
     /// # Errors
-    /// The coordinator does not answer.
+    /// Fails if the request to the coordinator fails.
     pub async fn membership(&self) -> anyhow::Result<Membership> {
         http::get(&self.coordinator, "/membership").await
     }
 
-    /// The names of the servers that have a process of their own, in order; of those that have
-    /// several copies, of each copy.
+    /// Returns the sorted names of the shards and replicas that run as separate processes.
     ///
     /// # Errors
-    /// The cluster does not run.
+    /// Fails if the cluster is not running.
     pub fn running_servers(&self) -> anyhow::Result<Vec<String>> {
         let processes = self.processes()?;
         let nodes = processes.iter().filter(|process| process.is("node", ""));
@@ -213,57 +215,56 @@ impl LocalCluster {
         Ok(names)
     }
 
-    /// The router, the hosts and the replicas, as far as they are separate processes.
+    /// Returns the router, host and replica processes under the supervisor.
     ///
     /// # Errors
-    /// The cluster does not run.
+    /// Fails if the cluster is not running.
     pub fn processes(&self) -> anyhow::Result<Vec<Process>> {
         Ok(descendants_of(self.process_of(&Party::Coordinator)?))
     }
 
-    /// The process of a part of the cluster, by its id.
+    /// Returns the process ID of a cluster component.
     ///
     /// # Errors
-    /// There is no such process.
+    /// Fails if the component is not running as a separate process.
     pub fn process_of(&self, party: &Party) -> anyhow::Result<u32> {
         let (role, name) = match party {
             Party::Server(name) => ("node", name.as_str()),
             Party::Host(name) => ("host", name.as_str()),
             Party::Router => ("router", ""),
             Party::Coordinator => {
-                return Ok(self.supervisor.as_ref().context("it does not run")?.id());
+                return Ok(self.supervisor.as_ref().context("ringkv is not running")?.id());
             }
         };
         let found = self.processes()?.into_iter().find(|process| process.is(role, name));
         Ok(found.with_context(|| format!("no process: {role} {name}"))?.id)
     }
 
-    /// Kills the supervisor without notice (SIGKILL), and waits until all its processes are gone.
-    /// They notice by themselves.
+    /// Sends SIGKILL to the supervisor and waits for its descendants to notice and exit.
     ///
     /// # Errors
-    /// They do not go.
+    /// Fails if the cluster is not running or a process does not exit in time.
     pub async fn kill_supervisor(&mut self) -> anyhow::Result<()> {
         let children = self.processes()?;
-        let mut supervisor = self.supervisor.take().context("it does not run")?;
+        let mut supervisor = self.supervisor.take().context("ringkv is not running")?;
         supervisor.kill()?;
         supervisor.wait()?;
         wait_gone(&children).await
     }
 
-    /// Kills everything without notice, at the same time, and waits until it is gone.
+    /// Sends SIGKILL to all processes at once and waits until they are gone.
     ///
     /// # Errors
-    /// It does not go.
+    /// Fails if a process does not exit in time.
     pub async fn kill_all(&mut self) -> anyhow::Result<()> {
         wait_gone(&self.kill_at_once()).await
     }
 
-    /// Kills whatever runs; the processes that the supervisor had started.
+    /// Kills all processes and returns the supervisor's descendants.
     fn kill_at_once(&mut self) -> Vec<Process> {
         let Some(mut supervisor) = self.supervisor.take() else { return Vec::new() };
-        // It goes last, as the others end in order once it is gone. Meanwhile it starts nothing.
-        // What takes no signal has ended already.
+        // The supervisor dies last, or its children would shut down cleanly. Freezing it keeps it
+        // from restarting them. A signal only fails if the process has already exited.
         let _ = freeze(supervisor.id());
         // The same holds for hosts and their replicas.
         for host in children_of(supervisor.id()) {
@@ -279,26 +280,25 @@ impl LocalCluster {
         children
     }
 
-    /// Asks the supervisor to end (SIGTERM) and waits until it and its processes are gone.
+    /// Sends SIGTERM to the supervisor and waits until all processes have exited.
     ///
     /// # Errors
-    /// It does not end, or not well.
+    /// Fails on a timeout or an unsuccessful exit status.
     pub async fn stop(&mut self) -> anyhow::Result<()> {
         let children = self.processes()?;
         send(self.process_of(&Party::Coordinator)?, Signal::TERM)?;
         self.wait_stopped(&children).await
     }
 
-    /// Does what Ctrl-C does: every process of the cluster gets SIGINT at once. Waits as
-    /// [`Self::stop`] does.
+    /// Sends SIGINT to every process, as Ctrl-C does, and waits until all have exited.
     ///
     /// # Errors
-    /// It does not end, or not well.
+    /// Fails on a timeout or an unsuccessful exit status.
     pub async fn interrupt(&mut self) -> anyhow::Result<()> {
         let children = self.processes()?;
         send(self.process_of(&Party::Coordinator)?, Signal::INT)?;
         for child in &children {
-            // One that has ended already needs no signal.
+            // The process may have exited already.
             let _ = send(child.id, Signal::INT);
         }
         self.wait_stopped(&children).await
@@ -306,37 +306,37 @@ impl LocalCluster {
 
     async fn wait_stopped(&mut self, children: &[Process]) -> anyhow::Result<()> {
         let status = self.wait_end().await?;
-        ensure!(status.success(), "it ended with {status}; {}", self.printed());
+        ensure!(status.success(), "ringkv exited with {status}; {}", self.printed());
         wait_gone(children).await
     }
 
-    /// Waits until the supervisor has ended by itself.
+    /// Waits for the supervisor to exit, without signalling it.
     ///
     /// # Errors
-    /// It does not end.
+    /// Fails on a timeout.
     pub async fn wait_end(&mut self) -> anyhow::Result<ExitStatus> {
-        let ended = wait::until("ringkv local ends", READY_WITHIN, async || {
-            self.has_ended().ok_or("it runs")
+        let ended = wait::until("ringkv local exits", READY_WITHIN, async || {
+            self.has_ended().ok_or("still running")
         });
         ended.await.with_context(|| self.printed())
     }
 
-    /// How the supervisor ended, if it has by itself.
+    /// Reaps the supervisor and returns its exit status, if it has exited.
     fn has_ended(&mut self) -> Option<ExitStatus> {
         let ended = self.supervisor.as_mut()?.try_wait().ok().flatten();
         self.supervisor.take_if(|_| ended.is_some());
         ended
     }
 
-    /// The end of what the processes printed since the first start, for a message.
+    /// The last lines of the cluster's output, for an error message.
     fn printed(&self) -> String {
         let text = self.output();
         let lines: Vec<&str> = text.lines().collect();
         let last = &lines[lines.len().saturating_sub(OUTPUT_LINES_SHOWN)..];
-        format!("it printed:\n{}", last.join("\n"))
+        format!("output:\n{}", last.join("\n"))
     }
 
-    /// Everything that the processes printed since the first start.
+    /// Returns everything that the processes have printed since the first start.
     #[must_use]
     pub fn output(&self) -> String {
         fs::read_to_string(self.log_path()).unwrap_or_default()
@@ -353,27 +353,27 @@ impl Drop for LocalCluster {
     }
 }
 
-/// The release binary: `RINGKV_BIN`, or where cargo puts it.
+/// Returns the binary under test: `RINGKV_BIN` if set, otherwise cargo's release build.
 ///
 /// # Errors
-/// It is not there.
+/// Fails if the file cannot be opened.
 pub fn binary() -> anyhow::Result<PathBuf> {
     let built = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../target/release/ringkv");
     let path = std::env::var_os("RINGKV_BIN").map_or(built, PathBuf::from);
     File::open(&path).with_context(|| {
-        format!("no {}; build it: cargo build --release -p ringkv", path.display())
+        format!("{} not found; run cargo build --release -p ringkv", path.display())
     })?;
     Ok(path)
 }
 
-/// `127.0.0.1` with a port on which nobody listens now, below those that the system gives to
-/// outgoing connections: one of these could be taken while its server is down.
+/// Returns a loopback address with an unused port. The port is below the ephemeral range, so that
+/// no outgoing connection takes it while its server is down.
 ///
 /// # Errors
-/// There is none.
+/// Fails if no port is free.
 pub fn free_address() -> anyhow::Result<String> {
     static NEXT: AtomicU32 = AtomicU32::new(0);
-    // Far from the ports of other tests that have just begun, whose ids are near.
+    // Concurrent test processes have similar IDs, so spread their port ranges apart.
     let first = std::process::id().wrapping_mul(61);
     for _ in PORTS {
         let number = first.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));

@@ -1,5 +1,5 @@
-//! Shell. File systems of a test's own: a small one, whose room can be taken away, and one that can
-//! lose its power.
+//! Shell. Dedicated file systems for tests: one that can run out of space and one that can lose
+//! power.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,44 +11,44 @@ use stages::processes::output_of;
 
 use crate::wait::until;
 
-/// What a file system may be larger than what it was asked for: sizes are in whole pages.
+/// A tmpfs is sized in whole pages.
 const PAGE_BYTES: u64 = 4_096;
-/// Sparse; as much is used as is written. The server keeps some free for its engine's work.
+/// The size of the sparse image. It includes the free space that a shard reserves for its engine.
 const IMAGE_BYTES: u64 = 1 << 30;
-/// How long other programs may hold on to a file system that is taken away.
+/// Timeout for other processes to release an unmounted file system.
 const RELEASED_WITHIN: Duration = Duration::from_secs(30);
-/// `_IOR('X', 125, __u32)` and `EXT4_GOING_FLAGS_NOLOGFLUSH`, by perl, which is on every Debian
-/// (`perl-base` is essential): no safe wrapper of this ioctl exists, and this repository has no
-/// unsafe code.
+/// Calls ioctl `_IOR('X', 125, __u32)` with `EXT4_GOING_FLAGS_NOLOGFLUSH`. The ioctl has no safe
+/// Rust wrapper and this repository forbids unsafe code, so it goes through Perl, which every
+/// Debian system has (`perl-base`).
 const SHUTDOWN: &str = "open(my $f, '<', $ARGV[0]) or die \"$ARGV[0]: $!\"; \
                         my $flags = pack('L', 2); \
                         ioctl($f, 0x8004587d, $flags) or die \"shutdown: $!\";";
 
-/// A directory where something is mounted, until this is dropped.
+/// A mount point that is unmounted on drop.
 struct MountPoint(PathBuf);
 
 impl Drop for MountPoint {
     fn drop(&mut self) {
-        // What is still in use goes when it is not any more.
+        // Unmount lazily, because the file system may still be in use.
         let _ = Command::new("umount").arg("--lazy").arg(&self.0).output();
     }
 }
 
-/// A small file system in memory.
+/// A small, resizable tmpfs.
 pub struct Disk(MountPoint);
 
 impl Disk {
-    /// Mounts one of this size at a directory that there is; `None` where that is not allowed.
+    /// Mounts a tmpfs on an existing directory. Returns `None` if mounting is not permitted.
     #[must_use]
     pub fn mount(path: &Path, size: &str) -> Option<Self> {
         let disk = Self(MountPoint(path.to_path_buf()));
         disk.mount_with(&format!("size={size}")).ok().map(|()| disk)
     }
 
-    /// Changes its size.
+    /// Resizes the file system.
     ///
     /// # Errors
-    /// More than that is in use.
+    /// Fails if more than `size` is in use.
     pub fn resize(&self, size: &str) -> anyhow::Result<()> {
         self.mount_with(&format!("remount,size={size}"))
     }
@@ -60,10 +60,10 @@ impl Disk {
         .map(drop)
     }
 
-    /// Takes its room away, but for so many bytes.
+    /// Shrinks the file system so that about `bytes` remain free.
     ///
     /// # Errors
-    /// Somebody writes faster than the size can be set.
+    /// Fails if concurrent writes outgrow the new size before it takes effect.
     pub fn leave(&self, bytes: u64) -> anyhow::Result<()> {
         let stat = rustix::fs::statvfs(&self.0.0)?;
         let used = (stat.f_blocks - stat.f_bfree) * stat.f_frsize;
@@ -71,21 +71,20 @@ impl Disk {
     }
 }
 
-/// An ext4 in a file, through a loop device.
+/// An ext4 file system on a loop device, which can simulate a power loss.
 ///
-/// The power goes by ext4's own shutdown without a flush of its log: from then on nothing reaches
-/// the device any more, neither data nor journal. What the kernel had written before stays, so this
-/// is a disk without a volatile cache of its own.
+/// The power loss is an ext4 shutdown without a journal flush, after which neither data nor journal
+/// reaches the device. Earlier writes survive, as on a disk without a volatile cache.
 pub struct PoweredDisk {
     image: PathBuf,
     place: MountPoint,
 }
 
 impl PoweredDisk {
-    /// Makes and mounts one; `Err` inside is why that is not possible here.
+    /// Creates and mounts the file system. The inner `Err` explains why this machine cannot.
     ///
     /// # Errors
-    /// The directory cannot be written.
+    /// Fails if `directory` is not writable.
     pub fn make(directory: &Path, name: &str) -> anyhow::Result<Result<Self, String>> {
         let image = directory.join(format!("{name}.ext4"));
         let path = directory.join(format!("{name}.mount"));
@@ -97,34 +96,34 @@ impl PoweredDisk {
         Ok(made.map(|()| disk).map_err(|error| format!("{error:#}")))
     }
 
-    /// Where it is mounted.
+    /// The mount point.
     #[must_use]
     pub fn path(&self) -> &Path {
         &self.place.0
     }
 
-    /// Takes its power away.
+    /// Simulates a power loss.
     ///
     /// # Errors
-    /// It is not mounted.
+    /// Fails if the file system is not mounted.
     pub fn cut_power(&self) -> anyhow::Result<()> {
         output_of(Command::new("perl").args(["-e", SHUTDOWN]).arg(self.path())).map(drop)
     }
 
-    /// Has every write wait, for as long as the answer lives.
+    /// Blocks all writes until the returned guard is dropped.
     ///
     /// # Errors
-    /// It is not mounted.
+    /// Fails if the file system is not mounted.
     pub fn freeze(&self) -> anyhow::Result<Frozen<'_>> {
         output_of(Command::new("fsfreeze").arg("--freeze").arg(self.path()))?;
         Ok(Frozen(self))
     }
 
-    /// Takes the dead file system away and mounts what is on the device, as after a reboot.
+    /// Unmounts the dead file system and mounts the device again, as a reboot would.
     pub(crate) async fn reboot(&self) -> anyhow::Result<()> {
         output_of(Command::new("umount").arg(self.path()))?;
-        // A container that starts elsewhere on this machine has a copy of every mount for a moment.
-        // Until that is gone, mounting the image would give the dead file system again.
+        // A container starting on this machine briefly holds a copy of every mount. Until it lets
+        // go, mounting the image would return the dead file system.
         until("the dead file system is gone", RELEASED_WITHIN, async || {
             let devices = output_of(Command::new("losetup").arg("--associated").arg(&self.image))?;
             ensure!(devices.is_empty(), "still in use: {devices}");
@@ -140,12 +139,12 @@ impl PoweredDisk {
     }
 }
 
-/// A disk that hangs.
+/// A guard that keeps a disk hung until it is dropped.
 pub struct Frozen<'a>(&'a PoweredDisk);
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        // Whoever waits for the disk afterwards says so.
+        // If this fails, the next access to the disk times out and reports it.
         let _ = Command::new("fsfreeze").arg("--unfreeze").arg(self.0.path()).output();
     }
 }
@@ -161,7 +160,7 @@ mod tests {
     use super::PoweredDisk;
 
     #[test]
-    fn a_reboot_outlives_copies_of_the_mount() -> anyhow::Result<()> {
+    fn a_reboot_waits_for_mounts_in_other_namespaces() -> anyhow::Result<()> {
         crate::scenario(async {
             let directory = tempfile::tempdir()?;
             let disk = match PoweredDisk::make(directory.path(), "disk")? {
@@ -176,9 +175,9 @@ mod tests {
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped())
                 .spawn()?;
-            container.stdout.as_mut().context("its output")?.read_u8().await?;
+            container.stdout.as_mut().context("no stdout")?.read_u8().await?;
             disk.cut_power()?;
-            // `wait` closes its input, which ends it.
+            // `wait` closes the container's stdin, which makes it exit.
             let (rebooted, ended) = tokio::join!(disk.reboot(), container.wait());
             rebooted?;
             ended?;

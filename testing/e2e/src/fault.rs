@@ -1,5 +1,5 @@
-//! Pure. What goes wrong between an operator and the API server, once in a case: which request or
-//! which event of a watch, and how.
+//! Pure. Faults between the operator and the API server. Each test case injects one fault, into a
+//! specific request or watch event.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use clap::ValueEnum;
 
-/// What an operator watches, by the names of the API.
+/// The API resources that the operator watches.
 pub const WATCHED: [&str; 12] = [
     "deployments",
     "kvclusters",
@@ -23,45 +23,45 @@ pub const WATCHED: [&str; 12] = [
     "statefulsets",
 ];
 
-/// What is done to one request that changes something.
+/// A fault injected into one mutating request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Harm {
-    /// The operator is killed before the API server has the request.
+    /// The operator is killed before the request reaches the API server.
     CrashBefore,
-    /// The operator is killed when the API server has done it, and before it hears of that.
+    /// The request is applied, and the operator is killed before it gets the response.
     CrashAfter,
-    /// The API server has done it, and the connection breaks instead of an answer.
+    /// The request is applied, and the connection breaks before the response.
     AnswerLost,
-    /// 409 is answered, and nothing is done.
+    /// The request is rejected with 409.
     Conflict,
-    /// 429 is answered, with `Retry-After`, and nothing is done.
+    /// The request is rejected with 429 and `Retry-After`.
     TooMany,
-    /// It is done, and 504 is answered.
+    /// The request is applied, but the response is 504.
     TimedOut,
-    /// It is done, and nothing is ever answered.
+    /// The request is applied, but no response ever arrives.
     Unanswered,
 }
 
 impl Harm {
-    /// Whether the operator has to wait until it gives up.
+    /// Whether the operator has to wait for its request timeout.
     #[must_use]
     pub const fn is_slow(self) -> bool {
         matches!(self, Self::Unanswered)
     }
 }
 
-/// What goes wrong, counted from 1.
+/// A fault and the position `k`, counted from 1, at which it is injected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// The k-th request that changes something is harmed.
+    /// The k-th mutating request fails.
     Request(Harm, u32),
-    /// The k-th event of that kind, and all that come soon after it, are never seen: the watch
-    /// falls silent, and then has to begin anew from a list.
+    /// The k-th event for the resource and those shortly after it are dropped. The watch goes
+    /// silent and then has to relist.
     Unseen(&'static str, u32),
-    /// The k-th event of that kind, and all after it, come late.
+    /// The k-th event for the resource and all later ones are delayed.
     Late(&'static str, u32),
-    /// The operator is killed before the k-th request that changes something; the next one is
-    /// given the list of that kind as it was when the case began, and later events come late.
+    /// The operator is killed before the k-th mutating request. Its successor lists the resource as
+    /// it was at the start of the case, and later events are delayed.
     Stale(&'static str, u32),
 }
 
@@ -83,7 +83,7 @@ impl FromStr for Fault {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no fault; such as crash-before.3, late.pods.2");
+        let wrong = || format!("invalid fault {text:?}; examples: crash-before.3, late.pods.2");
         let words: Vec<&str> = text.split('.').collect();
         let kind = |name: &str| WATCHED.into_iter().find(|kind| *kind == name).ok_or_else(wrong);
         let number = |text: &str| text.parse().ok().filter(|k| *k > 0).ok_or_else(wrong);
@@ -100,33 +100,32 @@ impl FromStr for Fault {
     }
 }
 
-/// What becomes of one event.
+/// What the proxy does with a watch event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Passage {
-    /// It goes on.
+    /// Forward the event.
     Through,
-    /// It and what follows are swallowed.
+    /// Drop this event and the following ones.
     Never,
-    /// It and what follows wait.
+    /// Delay this event and the following ones.
     Later,
 }
 
-/// What a request asks for, as far as it matters here.
+/// The properties of an API request that matter for fault injection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Asked {
-    /// The kind by the name of the API, with its subresource if any.
+    /// The API resource, with its subresource if any.
     pub kind: String,
-    /// Whether it would change something; the lease of the operator aside, which is renewed by
-    /// the clock.
+    /// Whether the request is mutating. Lease renewals do not count, because a timer drives them.
     pub is_change: bool,
-    /// Whether it is a watch.
+    /// Whether the request is a watch.
     pub is_watch: bool,
-    /// Whether it is a list.
+    /// Whether the request is a list.
     pub is_list: bool,
 }
 
 impl Asked {
-    /// From the first line of a request.
+    /// Classifies a request by its request line.
     #[must_use]
     pub fn of(method: &str, path: &str, query: &str) -> Self {
         let parts: Vec<&str> = path.split('/').filter(|part| !part.is_empty()).collect();
@@ -149,25 +148,25 @@ impl Asked {
     }
 }
 
-/// Counts what passes, and says when it is the turn of the fault.
+/// Counts requests and events, and decides when the fault triggers.
 #[derive(Clone, Debug, Default)]
 pub struct Injector {
     fault: Option<Fault>,
-    /// Requests that change something, since it was armed.
+    /// Mutating requests since the injector was armed.
     changes: u32,
-    /// Events by kind, since it was armed.
+    /// Events per resource since the injector was armed.
     events: BTreeMap<String, u32>,
-    /// What the fault has met.
+    /// The request or event that triggered the fault.
     met: Option<String>,
 }
 
 impl Injector {
-    /// Begins to count anew, with another fault or none.
+    /// Resets the counters and sets the fault to inject, if any.
     pub fn arm(&mut self, fault: Option<Fault>) {
         *self = Self { fault, ..Self::default() };
     }
 
-    /// The harm to this request, if it is its turn.
+    /// Counts a request and returns the fault to inject into it, if any.
     pub fn request(&mut self, asked: &Asked, line: &str) -> Option<Harm> {
         if !asked.is_change {
             return None;
@@ -182,7 +181,7 @@ impl Injector {
         Some(harm)
     }
 
-    /// What becomes of the next event of this kind.
+    /// Counts an event for the resource `kind` and decides what to do with it.
     pub fn event(&mut self, kind: &str) -> Passage {
         let count = self.events.entry(kind.to_owned()).or_default();
         *count += 1;
@@ -195,7 +194,7 @@ impl Injector {
         passage
     }
 
-    /// The kind of which an old list is due, once the operator was killed for it.
+    /// The resource whose list must be stale, once a [`Fault::Stale`] has killed the operator.
     #[must_use]
     pub fn stale_kind(&self) -> Option<&'static str> {
         match self.fault {
@@ -204,19 +203,19 @@ impl Injector {
         }
     }
 
-    /// What the fault has met, if its turn has come.
+    /// The request or event that triggered the fault, if it has triggered.
     #[must_use]
     pub fn met(&self) -> Option<&str> {
         self.met.as_deref()
     }
 
-    /// Requests that would change something, so far.
+    /// The number of mutating requests so far.
     #[must_use]
     pub fn changes(&self) -> u32 {
         self.changes
     }
 
-    /// Events by kind, so far.
+    /// The number of events per resource so far.
     #[must_use]
     pub fn events(&self) -> &BTreeMap<String, u32> {
         &self.events
@@ -228,7 +227,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_fault_is_written_and_read() {
+    fn faults_round_trip_through_text() {
         let all = Harm::value_variants().iter().map(|harm| Fault::Request(*harm, 7)).chain([
             Fault::Unseen("pods", 1),
             Fault::Late("kvclusters", 20),
@@ -243,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_told_apart() {
+    fn requests_are_classified() {
         let check = |line: &str, kind: &str, flags: (bool, bool, bool)| {
             let mut words = line.split(' ');
             let (method, path) = (words.next().expect("a method"), words.next().expect("a path"));
@@ -264,7 +263,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_request_whose_turn_it_is_is_harmed_and_only_once() {
+    fn only_the_selected_request_fails() {
         let change = Asked::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
         let read = Asked::of("GET", "/api/v1/namespaces/a/pods/x", "");
         let mut injector = Injector::default();
@@ -277,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_event_whose_turn_it_is_is_held_up() {
+    fn only_the_selected_event_triggers_the_fault() {
         let mut injector = Injector::default();
         injector.arm(Some(Fault::Late("pods", 2)));
         let passages = ["pods", "secrets", "pods", "pods"].map(|kind| injector.event(kind));
@@ -290,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stale_list_is_due_only_after_the_crash() {
+    fn a_stale_list_is_served_only_after_the_crash() {
         let change = Asked::of("DELETE", "/api/v1/namespaces/a/pods/x", "");
         let mut injector = Injector::default();
         injector.arm(Some(Fault::Stale("pods", 1)));

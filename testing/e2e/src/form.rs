@@ -1,20 +1,20 @@
-//! Pure. The form of a cluster's objects: what is left of them when everything is taken out that
-//! differs from one run to the next. Two runs of the same change have to end in the same form.
+//! Pure. Reduces a cluster's Kubernetes objects to a canonical form by removing everything that
+//! varies between runs. Two runs of the same change must end in the same canonical form.
 
 use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-/// The objects of a namespace by the name of their kind in the API.
+/// The objects of a namespace, by API resource.
 pub type Objects = BTreeMap<String, Vec<Value>>;
 
-/// What is said of each object, by kind and name.
+/// The canonical form of each object, keyed by `resource/name`.
 pub type Form = BTreeMap<String, Value>;
 
-/// An annotation that tests change to have a cluster looked at.
+/// An annotation that tests change to trigger a reconcile.
 pub const POKE: &str = "ringkv.test/poke";
 
-/// Begins the keys of labels and annotations that Kubernetes writes for itself.
+/// Prefixes of the annotations that Kubernetes manages itself.
 const OF_OTHERS: [&str; 5] = [
     "pv.kubernetes.io/",
     "volume.",
@@ -22,11 +22,11 @@ const OF_OTHERS: [&str; 5] = [
     "kubectl.kubernetes.io/",
     "apps.kubernetes.io/",
 ];
-/// Fields of a specification that the API server fills in, each time otherwise.
+/// Spec fields that the API server fills in differently in each run.
 const DRAWN: [&str; 5] =
     ["clusterIP", "clusterIPs", "healthCheckNodePort", "volumeName", "volumeClaimTemplates"];
 
-/// The form of all objects of a namespace that belong to the cluster, and the cluster itself.
+/// Returns the canonical form of the cluster and of all objects that belong to it.
 #[must_use]
 pub fn form(objects: &Objects) -> Form {
     let clusters = objects.get("kvclusters").into_iter().flatten();
@@ -45,10 +45,10 @@ pub fn form(objects: &Objects) -> Form {
                 "pods" => pod(object, &revision),
                 "secrets" => json!({ "metadata": metadata(object), "keys": keys(object) }),
                 "persistentvolumeclaims" if object["metadata"]["deletionTimestamp"].is_string() => {
-                    json!("on its way out")
+                    json!("terminating")
                 }
                 _ if !is_ours(object) => continue,
-                // Nothing is left to say which cluster's they are, and of which size.
+                // Without the cluster, its ID and volume size are unknown and cannot be masked.
                 "persistentvolumeclaims" if words.is_empty() => json!(keys_of_annotations(object)),
                 _ => other(object),
             };
@@ -58,7 +58,7 @@ pub fn form(objects: &Objects) -> Form {
     form
 }
 
-/// Where two forms differ, an object a line.
+/// Describes the differences between two canonical forms, one per line.
 #[must_use]
 pub fn differences(expected: &Form, found: &Form) -> Vec<String> {
     let mut lines = Vec::new();
@@ -85,11 +85,11 @@ fn differ(path: &str, expected: &Value, found: &Value, lines: &mut Vec<String>) 
             }
         }
         _ if expected == found => {}
-        _ => lines.push(format!("{path} is {found}, and should be {expected}")),
+        _ => lines.push(format!("{path} is {found}, expected {expected}")),
     }
 }
 
-/// What is drawn or counted anew in each run, and what stands for it.
+/// The values that vary between runs, each with its placeholder.
 fn words_of(cluster: &Value) -> Vec<(String, &'static str)> {
     let words = [
         (&cluster["metadata"]["namespace"], "(namespace)"),
@@ -152,7 +152,7 @@ fn cluster(object: &Value) -> Value {
     })
 }
 
-/// In order, as the order in which servers joined may differ.
+/// Sorted, because shards may join in a different order.
 fn names(members: &Value) -> Vec<&str> {
     let members = members.as_array().into_iter().flatten();
     let mut names: Vec<&str> = members.map(|one| text(&one["name"])).collect();
@@ -170,7 +170,7 @@ fn pod(object: &Value, revision: &Value) -> Value {
         "is of the present revision":
             object["metadata"]["labels"]["controller-revision-hash"] == *revision,
         "ready": ready.collect::<Vec<_>>(),
-        "is ending": object["metadata"]["deletionTimestamp"].is_string(),
+        "is terminating": object["metadata"]["deletionTimestamp"].is_string(),
     })
 }
 
@@ -219,7 +219,7 @@ fn metadata(object: &Value) -> Value {
         "annotations": annotations,
         "finalizers": metadata["finalizers"],
         "owners": owners,
-        "is ending": metadata["deletionTimestamp"].is_string(),
+        "is terminating": metadata["deletionTimestamp"].is_string(),
     })
 }
 
@@ -294,11 +294,11 @@ mod tests {
         let one = form(&objects("a", "0123", "u1", "ringkv:a"));
         let other = form(&objects("b", "4567", "u2", "ringkv:b"));
         assert_eq!(differences(&one, &other), Vec::<String>::new());
-        assert_eq!(one.len(), 4, "what is not of the cluster is left out");
+        assert_eq!(one.len(), 4, "unrelated objects are omitted");
     }
 
     #[test]
-    fn what_matters_is_seen() {
+    fn relevant_differences_are_reported() {
         let expected = form(&objects("a", "0123", "u1", "ringkv:a"));
         let check = |change: &dyn Fn(&mut Objects), line: &str| {
             let mut changed = objects("b", "4567", "u2", "ringkv:b");
@@ -323,7 +323,7 @@ mod tests {
         let another = |all: &mut Objects| {
             let mut more = all["persistentvolumeclaims"][0].clone();
             more["metadata"]["name"] = json!("data-demo-1");
-            all.get_mut("persistentvolumeclaims").expect("claims").push(more);
+            all.get_mut("persistentvolumeclaims").expect("PVCs").push(more);
         };
         check(&another, "data-demo-1 should not be there");
         check(&|all| all.get_mut("pods").expect("pods").clear(), "pods/demo-0 is missing");

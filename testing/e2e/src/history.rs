@@ -1,5 +1,5 @@
-//! Shell. What clients did and saw, and the verdict on it, key by key. Only the clock is touched
-//! here; judging is done in [`register`], [`append`] and [`sequence`].
+//! Shell. Records client operations and checks them key by key. The only side effect is reading the
+//! clock; the checkers are in [`register`], [`append`] and [`sequence`].
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,44 +10,44 @@ use anyhow::ensure;
 use crate::client_error::{ClientError, ErrorKind};
 use crate::{append, operation, register, sequence};
 
-/// How many errors and violations a message shows.
+/// The maximum number of errors or violations in one message.
 const MAX_SHOWN: usize = 8;
 
-/// A key.
+/// A key of the workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Key {
     /// A register, which every client writes.
     Register(u32),
-    /// A list, by its generation and its number in that.
+    /// A list: its generation and its index in that generation.
     List(u32, u32),
     /// A counter.
     Counter(u32),
-    /// A key with one writer: who, its generation, and its number in that.
+    /// A single-writer key: its writer, its generation and its index in that generation.
     Sequence(u16, u32, u32),
 }
 
-/// What an operation was, on a key of the same kind, and how it ended.
+/// An operation and its outcome. The variant matches the kind of key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// On a register.
+    /// An operation on a register.
     Register(register::Action),
-    /// On a list or a counter.
+    /// An operation on a list or a counter.
     List(append::Action),
-    /// On a key with one writer.
+    /// An operation on a single-writer key.
     Sequence(sequence::Action),
 }
 
-/// What a client did and what came of it.
+/// An action with its invocation and completion times.
 pub type Operation = operation::Operation<Action>;
 
-/// A key whose history cannot be.
+/// A key whose history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The key.
     pub key: Key,
-    /// Why.
+    /// The checker's explanation.
     pub text: String,
-    /// Everything that was done with it, a line each, by the time of the call.
+    /// Every operation on the key, one per line, in order of invocation.
     pub history: Vec<String>,
 }
 
@@ -57,33 +57,33 @@ impl fmt::Display for Violation {
     }
 }
 
-/// What one client did, or all of them, on one clock.
+/// The operations of one or more clients, timed on a shared clock.
 #[derive(Clone, Debug)]
 pub struct History {
     round: u32,
     began: Instant,
     began_ms: u64,
-    /// Every operation; those of one client in their order.
+    /// All operations. Those of a single client are in order.
     pub entries: Vec<(Key, Operation)>,
-    /// Every error.
+    /// All errors that clients saw.
     pub errors: Vec<ClientError>,
 }
 
 impl History {
-    /// An empty one, whose clock starts now. The keys of each round have names of their own.
+    /// Creates an empty history whose clock starts now. Each `round` has distinct key names.
     #[must_use]
     pub fn new(round: u32) -> Self {
         let (began, began_ms) = (Instant::now(), unix_ms());
         Self { round, began, began_ms, entries: Vec::new(), errors: Vec::new() }
     }
 
-    /// An empty one on the same clock, with the same names.
+    /// Creates an empty history with the same clock and key names.
     #[must_use]
     pub fn beside(&self) -> Self {
         Self { entries: Vec::new(), errors: Vec::new(), ..*self }
     }
 
-    /// The time on its clock, in nanoseconds; above 0.
+    /// Nanoseconds since the history's clock started; at least 1.
     #[must_use]
     pub fn now(&self) -> u64 {
         u64::try_from(self.began.elapsed().as_nanos()).unwrap_or(u64::MAX).max(1)
@@ -103,13 +103,13 @@ impl History {
         }
     }
 
-    /// Writes down an operation that was called at `called` and is answered now.
+    /// Records an operation that was invoked at `called` and has just completed.
     pub fn record(&mut self, key: Key, action: Action, called: u64) {
         let answered = self.now();
         self.entries.push((key, Operation { action, called, answered }));
     }
 
-    /// Writes down an error that is there now, of an operation that was called at `called`.
+    /// Records that an operation invoked at `called` has just failed.
     pub fn record_error(&mut self, kind: ErrorKind, keys: &[Key], called: u64, text: String) {
         let unix = |nanoseconds: u64| self.began_ms + nanoseconds / 1_000_000;
         let (called_ms, answered_ms) = (unix(called), unix(self.now()));
@@ -117,13 +117,13 @@ impl History {
         self.errors.push(ClientError { kind, keys, called_ms, answered_ms, text });
     }
 
-    /// Adds what another client did.
+    /// Appends the operations and errors of `other`.
     pub fn merge(&mut self, other: Self) {
         self.entries.extend(other.entries);
         self.errors.extend(other.errors);
     }
 
-    /// Judges every key; the keys that were judged, and those whose history cannot be.
+    /// Checks every key. Returns the number of keys checked and the violations.
     #[must_use]
     pub fn judge(&self) -> (usize, Vec<Violation>) {
         let mut keys: BTreeMap<Key, Vec<&Operation>> = BTreeMap::new();
@@ -140,10 +140,10 @@ impl History {
         (keys.len(), violations.collect())
     }
 
-    /// Fails where a write was lost, or a read returned an old value or one that cannot be.
+    /// Checks that no write was lost and no read returned a stale or impossible value.
     ///
     /// # Errors
-    /// Some of the keys, and all that was done with the first of them.
+    /// Lists some of the violations, with the full history of the first.
     pub fn require_nothing_lost(&self) -> anyhow::Result<()> {
         let (_, violations) = self.judge();
         let Some(first) = violations.first() else { return Ok(()) };
@@ -153,10 +153,10 @@ impl History {
         anyhow::bail!("{} keys: {}\n    {history}", violations.len(), shown.join("\n    "))
     }
 
-    /// Fails where a client saw an error.
+    /// Checks that no client saw an error.
     ///
     /// # Errors
-    /// Some of the errors.
+    /// Lists some of the errors.
     pub fn require_no_errors(&self) -> anyhow::Result<()> {
         let shown: Vec<&ClientError> = self.errors.iter().take(MAX_SHOWN).collect();
         ensure!(shown.is_empty(), "{} errors, such as {shown:#?}", self.errors.len());
@@ -170,7 +170,7 @@ impl fmt::Display for History {
     }
 }
 
-/// Why the operations on a key cannot be, if so.
+/// Checks the operations on one key.
 fn judge_key(operations: &[&Operation]) -> Result<(), String> {
     let (mut registers, mut lists, mut sequences) = (vec![], vec![], vec![]);
     for &Operation { ref action, called, answered } in operations.iter().copied() {
@@ -194,12 +194,12 @@ fn register_name(round: u32, number: u32) -> String {
     format!("{round}:register:{number}")
 }
 
-/// The names of the first registers, as tests with one history have them.
+/// The names of the first `count` registers of round 0, which single-round tests use.
 pub fn register_names(count: u32) -> impl Iterator<Item = String> {
     (0..count).map(|number| register_name(0, number))
 }
 
-/// The time, in milliseconds since 1970.
+/// The current Unix time in milliseconds.
 #[must_use]
 pub fn unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or(Duration::ZERO);
@@ -211,7 +211,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_judged_by_its_own_rules() {
+    fn each_kind_of_key_uses_its_own_checker() {
         let register = |action| (Key::Register(1), Action::Register(action));
         let list = |key, action| (key, Action::List(action));
         let sequence = |action| (Key::Sequence(0, 0, 1), Action::Sequence(action));

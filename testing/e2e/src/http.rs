@@ -1,4 +1,4 @@
-//! Shell. A small HTTP client: one request a connection, and any bytes as a body.
+//! Shell. A minimal HTTP client that opens one connection per request and can send any body.
 
 use std::time::Duration;
 
@@ -10,12 +10,12 @@ use tokio::net::TcpStream;
 
 const ANSWER_WITHIN: Duration = Duration::from_secs(30);
 
-/// What came back.
+/// An HTTP response.
 #[derive(Clone, Debug)]
 pub struct Response {
     /// The status code.
     pub status: u16,
-    /// The head, as it was sent.
+    /// The raw status line and headers.
     pub head: String,
     /// The body.
     pub body: Vec<u8>,
@@ -28,16 +28,16 @@ impl Response {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// The body as JSON, where the status says that all went well.
+    /// Parses the body of a successful response as JSON.
     ///
     /// # Errors
-    /// Another status, or another body.
+    /// Fails if the status is 300 or above, or the body is not a valid `T`.
     pub fn json<T: DeserializeOwned>(&self) -> anyhow::Result<T> {
         anyhow::ensure!(self.status < 300, "status {}: {}", self.status, self.text());
         serde_json::from_slice(&self.body).with_context(|| self.text())
     }
 
-    /// One header, by its name in lower case.
+    /// Looks up a header, ignoring case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.head.lines().find_map(|line| {
@@ -47,10 +47,10 @@ impl Response {
     }
 }
 
-/// Sends a request and takes the whole answer.
+/// Sends a request and reads the whole response.
 ///
 /// # Errors
-/// No connection, no answer in time, or no HTTP.
+/// Fails on a connection error, a timeout or a malformed response.
 pub async fn request(
     address: &str,
     method: &str,
@@ -58,7 +58,7 @@ pub async fn request(
     headers: &str,
     body: &[u8],
 ) -> anyhow::Result<Response> {
-    // By this version the answer comes in one piece, and ends with the connection.
+    // With HTTP/1.0, the response is not chunked and ends when the connection closes.
     let head = format!(
         "{method} {path} HTTP/1.0\r\nhost: {address}\r\ncontent-length: {}\r\n{headers}\r\n",
         body.len()
@@ -73,30 +73,30 @@ pub async fn request(
     };
     let bytes = tokio::time::timeout(ANSWER_WITHIN, exchange)
         .await
-        .with_context(|| format!("no answer in time: {method} {address}{path}"))?
+        .with_context(|| format!("timed out: {method} {address}{path}"))?
         .with_context(|| format!("{method} {address}{path}"))?;
     parse(&bytes).with_context(|| format!("{method} {address}{path}"))
 }
 
-/// `GET`, and the body as JSON.
+/// Sends a `GET` request and parses the response as JSON.
 ///
 /// # Errors
-/// As of [`request`] and [`Response::json`].
+/// Fails if [`request`] or [`Response::json`] fails.
 pub async fn get<T: DeserializeOwned>(address: &str, path: &str) -> anyhow::Result<T> {
     request(address, "GET", path, "", b"").await?.json()
 }
 
-/// `POST` of JSON.
+/// Sends a `POST` request with a JSON body.
 ///
 /// # Errors
-/// As of [`request`].
+/// Fails if [`request`] fails.
 pub async fn post(address: &str, path: &str, body: &impl Serialize) -> anyhow::Result<Response> {
     let body = serde_json::to_vec(body)?;
     request(address, "POST", path, "content-type: application/json\r\n", &body).await
 }
 
 fn parse(bytes: &[u8]) -> anyhow::Result<Response> {
-    let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").context("no head")?;
+    let end = bytes.windows(4).position(|window| window == b"\r\n\r\n").context("no headers")?;
     let head = String::from_utf8_lossy(&bytes[..end]).into_owned();
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no status")?;
     Ok(Response { status, head, body: bytes[end + 4..].to_vec() })

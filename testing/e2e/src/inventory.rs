@@ -1,4 +1,4 @@
-//! Shell. What lies on which disk, and where it should lie, computed from the ring alone.
+//! Shell. Compares the keys on each shard's disk with the placement computed from the ring.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -13,18 +13,18 @@ use crate::resp::Client;
 use crate::status::Status;
 use crate::{http, wait};
 
-/// How long a former owner may take to delete what it gave away.
+/// Timeout for a source to delete the data that it handed off.
 const DELETED_WITHIN: Duration = Duration::from_secs(60);
 
-/// Who owns which range by a ring document.
+/// Computes the owner of each range from a ring document.
 ///
 /// # Errors
-/// The document is not valid.
+/// Fails if the document is invalid.
 pub fn assignment(document: &RingDocument) -> anyhow::Result<RangeMap<String>> {
     Ok(Ring::from_document(document).context("the ring document is not valid")?.assignment())
 }
 
-/// How many of the keys each server should hold.
+/// Groups `keys` by the shard that should hold them.
 #[must_use]
 pub fn expected_keys(
     owners: &RangeMap<String>,
@@ -42,7 +42,7 @@ pub fn expected_keys(
     expected
 }
 
-/// How many of the first registers lie on ranges whose owner differs, by old and new owner.
+/// Counts the registers among the first `keys` that change owner, by old and new owner.
 #[must_use]
 pub fn keys_that_move(
     before: &RangeMap<String>,
@@ -61,11 +61,10 @@ pub fn keys_that_move(
     moved
 }
 
-/// The state of a handoff that came to nothing.
 const CANCELLED: &str = "cancelled";
 
-/// How many keys each pair of servers moved in the latest change, as the targets counted. What a
-/// handoff that came to nothing had sent is not moved: it goes again with another one.
+/// The keys moved in the last rebalance, by source and target, as counted by the targets. Cancelled
+/// handoffs are excluded, because another handoff sends their keys again.
 #[must_use]
 pub fn keys_moved(status: &Status) -> BTreeMap<(String, String), u64> {
     let mut moved = BTreeMap::new();
@@ -78,29 +77,29 @@ pub fn keys_moved(status: &Status) -> BTreeMap<(String, String), u64> {
     moved
 }
 
-/// Requires that each of the keys lies on exactly its owner's disk, and nothing else on any disk.
+/// Checks that each of `keys` is on its owner's disk only, and that no disk holds anything else.
 ///
-/// What a former owner gave away it deletes in the background, so this waits for it.
+/// Retries for a while, because a source deletes handed-off data in the background.
 ///
 /// # Errors
-/// What lies where it should not, or is missing.
+/// Reports a shard with missing or unexpected keys.
 pub async fn require_exact_placement(
     cluster: &LocalCluster,
     keys: BTreeSet<String>,
 ) -> anyhow::Result<()> {
     wait::until("every disk holds its own keys and no others", DELETED_WITHIN, async || {
-        // The scripts that clients have sent lie there as well.
+        // Cached scripts are stored as records too.
         cluster.client().await?.words("SCRIPT FLUSH").await?;
         require_placement_now(cluster, keys.clone()).await
     })
     .await
 }
 
-/// The same without waiting: by what each server counts on its whole disk, and then by what it
-/// shows to a SCAN.
+/// Like [`require_exact_placement`], but without retrying. Checks each shard's record count for its
+/// whole disk, and then the keys that SCAN returns.
 ///
 /// # Errors
-/// What lies where it should not, or is missing.
+/// Reports a shard with missing or unexpected keys.
 pub async fn require_placement_now(
     cluster: &LocalCluster,
     keys: BTreeSet<String>,
@@ -110,23 +109,23 @@ pub async fn require_placement_now(
     let expected = expected_keys(&owners, keys.into_iter());
     ensure!(
         membership.servers.keys().eq(expected.keys()),
-        "servers {:?}, owners {:?}",
+        "shards {:?}, owners {:?}",
         membership.servers.keys(),
         expected.keys()
     );
     for (name, addresses) in &membership.servers {
-        let expected = expected.get(name).context("unknown server")?;
+        let expected = expected.get(name).context("unknown shard")?;
         let count = count(&addresses.http).await?;
         let (keys, records) = (count.keys, count.records);
         ensure!(
             keys == expected.len() as u64 && records == keys,
-            "{name} holds {keys} keys in {records} records, and should hold {}",
+            "{name} holds {keys} keys in {records} records, expected {}",
             expected.len()
         );
         let found = scan(&addresses.resp).await.with_context(|| format!("SCAN of {name}"))?;
         ensure!(
             found == *expected,
-            "{name} shows {} keys that it should not, and lacks {}",
+            "{name} has {} unexpected keys and lacks {}",
             found.difference(expected).count(),
             expected.difference(&found).count()
         );
@@ -134,19 +133,19 @@ pub async fn require_placement_now(
     Ok(())
 }
 
-/// What is on the disk of a server, on whatever range.
+/// Counts everything on a shard's disk, including ranges that the shard does not own.
 ///
 /// # Errors
-/// It does not answer.
+/// Fails if the request fails.
 pub async fn count(http: &str) -> anyhow::Result<Count> {
     let request = CountRequest { ranges: RangeSet::full(), records_max: None };
     http::post(http, "/admin/v1/count", &request).await?.json()
 }
 
-/// Every key that SCAN finds at an address.
+/// Returns every key that SCAN finds at a RESP address.
 ///
 /// # Errors
-/// An answer that is none of SCAN.
+/// Fails on a connection error or if the scan does not terminate.
 pub async fn scan(resp: &str) -> anyhow::Result<BTreeSet<String>> {
     let found = Client::connect(resp).await?.scan(&["COUNT", "1000"]).await?;
     Ok(found.iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect())

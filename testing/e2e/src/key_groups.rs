@@ -1,5 +1,5 @@
-//! Shell. Clients that compete for small groups of keys with RENAME, scripts and transactions.
-//! [`judge::key_group`] chooses their commands and judges their history.
+//! Shell. Clients that contend for small groups of keys with RENAME, scripts and transactions.
+//! [`judge::key_group`] generates their commands and checks their history.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -13,11 +13,11 @@ use tokio::task::JoinHandle;
 use crate::resp::Client;
 
 const CLIENTS: u64 = 3;
-/// Their database, so that others do not meet them.
+/// A dedicated database isolates these keys from other workloads.
 const DATABASE: &str = "SELECT 8";
 const RECONNECT_AFTER: Duration = Duration::from_millis(50);
 
-/// The clients at work.
+/// A running set of key group clients.
 pub struct GroupClients {
     shared: Rc<Shared>,
     tasks: Vec<JoinHandle<()>>,
@@ -31,7 +31,7 @@ struct Shared {
 }
 
 impl GroupClients {
-    /// Starts them on the current `LocalSet`; `address` is that of the router.
+    /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(address: &str, seed: u64) -> Self {
         let shared = Rc::new(Shared {
@@ -52,16 +52,16 @@ impl GroupClients {
         Self { shared, tasks }
     }
 
-    /// How many commands have had an answer that was no failure.
+    /// The number of commands that have succeeded so far.
     #[must_use]
     pub fn n_answered(&self) -> u64 {
         self.shared.n_answered.get()
     }
 
-    /// Ends them, reads and deletes their keys, and returns [`Self::n_answered`].
+    /// Stops the clients, reads and deletes their keys, and returns [`Self::n_answered`].
     ///
     /// # Errors
-    /// A key cannot be read, or the history is not linearizable.
+    /// Fails if a key cannot be read or the history is not linearizable.
     pub async fn stop(self) -> anyhow::Result<u64> {
         let Self { shared, tasks } = self;
         shared.is_over.set(true);
@@ -72,7 +72,7 @@ impl GroupClients {
         let n_keys = shared.history.borrow().n_keys();
         for key in 0..n_keys {
             let call = shared.history.borrow_mut().last_read(key);
-            ensure!(shared.send(&mut client, &call).await?, "no answer to {:?}", call.requests);
+            ensure!(shared.send(&mut client, &call).await?, "no result for {:?}", call.requests);
         }
         shared.history.borrow().check(|_| false).map_err(|history| anyhow!(history))?;
         client.require("FLUSHDB", "OK").await?;
@@ -87,7 +87,7 @@ impl Shared {
         Ok(client)
     }
 
-    /// Until the connection breaks or it is over.
+    /// Sends commands until the connection breaks or the clients are stopped.
     async fn work(&self, random: &mut Random) -> anyhow::Result<()> {
         let mut client = self.connect().await?;
         while !self.is_over.get() {
@@ -97,7 +97,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Whether the answer says what the command found.
+    /// Sends and records one call. Returns whether the reply carried a result.
     async fn send(&self, client: &mut Client, call: &Call) -> anyhow::Result<bool> {
         let answer = async {
             let mut last = String::new();

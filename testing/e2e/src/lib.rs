@@ -1,8 +1,8 @@
-//! Shell. The harness of the end-to-end tests: starts and kills real clusters, talks to them as
-//! clients do, writes down every operation, and judges it afterwards.
+//! Shell. The end-to-end test harness. It starts and kills real clusters, drives them as clients
+//! do, records every operation, and checks the history afterwards.
 //!
-//! Nothing here uses the code under test to read or to judge what it answers, with one exception:
-//! the ring itself ([`ring`]), from which the expected owner of each key is computed.
+//! The harness does not use the code under test to parse or check replies. The one exception is
+//! [`ring`], which computes the expected owner of each key.
 
 pub mod clients;
 pub mod cluster;
@@ -32,10 +32,10 @@ use std::future::Future;
 
 pub use judge::{append, client_error, operation, random, register};
 
-/// Runs a scenario on one thread, on which it may also start tasks of its own.
+/// Runs a scenario on a single-threaded runtime, inside a `LocalSet`.
 ///
 /// # Errors
-/// What the scenario fails with.
+/// Returns the scenario's error.
 pub fn scenario<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     tokio::task::LocalSet::new().block_on(&runtime, future)

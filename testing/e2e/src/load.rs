@@ -1,6 +1,6 @@
-//! Shell. A load that runs inside a Kubernetes cluster and judges itself at the end.
+//! Shell. A load generator that runs inside a Kubernetes cluster and checks its own history.
 //!
-//! The clients keep a pace, which bounds its history however fast the cluster is.
+//! The clients are rate-limited, which bounds the history however fast the cluster is.
 
 use std::time::Duration;
 
@@ -16,61 +16,61 @@ use crate::register;
 use crate::resp::Client;
 use crate::wait;
 
-/// How many errors a report lists; the others are only counted.
+/// The maximum number of errors listed in a report. Further errors are only counted.
 const MAX_ERRORS_LISTED: usize = 10_000;
-/// How long the cluster may take to answer at the start, and to answer for every key at the end.
+/// Timeout for the initial connection and for the final read of all keys.
 const ANSWERS_WITHIN: Duration = Duration::from_secs(60);
-/// The line that is printed when every key is written and the clients begin.
+/// The prefix of the line printed when all keys are written and the clients start.
 pub const WORKING: &str = "working";
 
-/// What to do.
+/// Options of the load generator.
 #[derive(Clone, Debug, clap::Args)]
 pub struct Options {
-    /// Where the router is, `host:port`.
+    /// The router's address, as `host:port`.
     #[arg(long, default_value = "")]
     target: String,
-    /// How long to work; SIGTERM ends it earlier.
+    /// How long to run. SIGTERM stops the load early.
     #[arg(long, default_value_t = 60)]
     seconds: u64,
-    /// Operations in a second, of all clients together.
+    /// Operations per second, across all clients.
     #[arg(long, default_value_t = 1_000)]
     rate: u32,
-    /// How many keys.
+    /// The number of keys.
     #[arg(long, default_value_t = 10_000)]
     keys: u32,
-    /// Bytes of a value.
+    /// The value size in bytes.
     #[arg(long, default_value_t = 100)]
     value_bytes: usize,
 }
 
 impl Options {
     fn plan(&self) -> anyhow::Result<Plan> {
-        ensure!(self.rate > 0, "--rate is at least 1");
+        ensure!(self.rate > 0, "--rate must be at least 1");
         let plan = Plan::registers(self.keys, self.value_bytes);
         let pace = Duration::from_secs_f64(f64::from(plan.clients) / f64::from(self.rate));
         Ok(Plan { pace: Some(pace), ..plan })
     }
 }
 
-/// The end of a load, as one line of JSON.
+/// The result of a run, printed as one line of JSON.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Report {
-    /// Operations that were judged.
+    /// The number of operations checked.
     pub operations: usize,
-    /// Writes that were answered with success.
+    /// The number of acknowledged writes.
     pub acknowledged_writes: usize,
-    /// Keys that lost an acknowledged write, or on which a read returned what it cannot.
+    /// Keys that lost an acknowledged write or returned an impossible value.
     pub violations: Vec<String>,
-    /// The longest that an operation took which ended well.
+    /// The highest latency of a successful operation, in milliseconds.
     pub slowest_ms: u64,
-    /// The errors one by one.
+    /// The errors that clients saw, up to a limit.
     pub errors: Vec<ClientError>,
-    /// Errors that are not in the list.
+    /// The number of errors beyond that limit.
     pub errors_not_listed: usize,
 }
 
 impl Report {
-    /// Judges a history.
+    /// Checks and summarizes a history.
     #[must_use]
     pub fn of(history: &History) -> Self {
         use register::Action::{Read, Write};
@@ -90,27 +90,27 @@ impl Report {
     }
 }
 
-/// Writes every key, lets the clients work until the time is over or SIGTERM comes, reads every
-/// key, and judges.
+/// Writes every key, runs the clients until the deadline or SIGTERM, then reads every key and
+/// checks the history.
 ///
 /// # Errors
-/// The cluster did not answer at the start, or not for every key at the end.
+/// Fails if the initial writes or the final reads fail.
 pub async fn run(options: &Options) -> anyhow::Result<Report> {
     let (plan, address) = (options.plan()?, &options.target);
     let mut history = History::new(0);
     let mut client =
         wait::until("a connection", ANSWERS_WITHIN, async || Client::connect(address).await)
             .await?;
-    write_all(plan, &mut client, &mut history).await.context("the first writes")?;
+    write_all(plan, &mut client, &mut history).await.context("initial writes")?;
     let mut terminate = signal(SignalKind::terminate())?;
     println!("{WORKING}: {} keys are written", plan.keys);
 
     let clients = Clients::start(plan, address, &history);
-    // Either ends the work: the time, or whoever waits for the report.
+    // The deadline and SIGTERM are both normal ways to stop.
     let _ = timeout(Duration::from_secs(options.seconds), terminate.recv()).await;
     clients.stop(&mut history).await?;
-    // Servers may still be coming back.
-    wait::until("every key is answered", ANSWERS_WITHIN, async || {
+    // Shards may still be recovering.
+    wait::until("every key is readable", ANSWERS_WITHIN, async || {
         read_all(&mut Client::connect(address).await?, &mut history).await
     })
     .await?;

@@ -1,9 +1,9 @@
-//! Shell. The network between the processes of a cluster: a proxy of our own through which they
-//! reach each other, and which delays, holds, breaks or forgets what they send.
+//! Shell. A fault-injecting proxy between the processes of a cluster. It can delay, hold, reset or
+//! drop their traffic.
 //!
-//! `ringkv local --reached-at IP` listens on 127.0.0.1 and tells everybody that its ports are at
-//! IP; the proxy takes the same ports there. Who connects is looked up, so that a rule can be for
-//! one link alone.
+//! `ringkv local --reached-at IP` listens on 127.0.0.1 but advertises its ports at IP, where the
+//! proxy listens on the same ports. The proxy identifies the process behind each connection, so a
+//! rule can target a single link.
 
 mod connection;
 mod lookup;
@@ -30,9 +30,9 @@ use lookup::Lookup;
 pub use rules::Party;
 pub(crate) use rules::{Effect, Rule, Rules};
 
-/// Where the processes of a cluster believe each other to be.
+/// The address that the processes of a cluster advertise to each other.
 pub(crate) const REACHED_AT: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 2);
-/// How often it is looked whether there are new ports.
+/// Interval between polls for new ports.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A running proxy.
@@ -42,7 +42,7 @@ pub(crate) struct Network {
 }
 
 struct Shared {
-    /// The file in which the ports of the servers stand.
+    /// The path of `cluster.json`, which lists the ports.
     cluster_file: PathBuf,
     supervisor: AtomicU32,
     rules: watch::Sender<Rules>,
@@ -52,7 +52,7 @@ struct Shared {
 }
 
 impl Network {
-    /// Starts the proxy for a cluster whose data lies there, and whose coordinator has this port.
+    /// Starts the proxy, given the cluster's data directory and its coordinator's port.
     pub(crate) fn start(data: &Path, coordinator: u16) -> anyhow::Result<Self> {
         let shared = Arc::new(Shared {
             cluster_file: data.join("cluster.json"),
@@ -69,17 +69,17 @@ impl Network {
         Ok(Self { shared, thread: Some(thread) })
     }
 
-    /// Tells it which process is the supervisor now.
+    /// Sets the process ID of the current supervisor.
     pub(crate) fn set_supervisor(&self, id: u32) {
         self.shared.supervisor.store(id, Ordering::Relaxed);
     }
 
-    /// From now on these rules hold, and no others.
+    /// Replaces all rules.
     pub(crate) fn set_rules(&self, rules: Rules) {
         self.shared.rules.send_replace(rules);
     }
 
-    /// How many connections there were, and of how many nobody knows who made them.
+    /// Returns the total number of connections and the number whose origin was not identified.
     pub(crate) fn connections(&self) -> (u64, u64) {
         let of = |number: &AtomicU64| number.load(Ordering::Relaxed);
         (of(&self.shared.connections), of(&self.shared.unknown))
@@ -100,7 +100,7 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
     let (mut written, mut ports) = (Vec::new(), Vec::new());
     let mut listeners: BTreeMap<(u16, Party), tokio::task::JoinHandle<()>> = BTreeMap::new();
     while !shared.stop.load(Ordering::Relaxed) {
-        // Not by the time of the last change: two changes may have the same.
+        // Compare contents, because two writes may have the same modification time.
         let now = fs::read(&shared.cluster_file).unwrap_or_default();
         if ports.is_empty() || now != written {
             ports = ports_in(&now);
@@ -118,7 +118,7 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
             if listeners.contains_key(port) {
                 continue;
             }
-            // Where the port is still in use by the one before, the next look takes it.
+            // If the previous listener still holds the port, the next poll retries.
             if let Ok(listener) = TcpListener::bind((REACHED_AT, port.0)).await {
                 let task = accept(listener, port.clone(), Arc::clone(&shared), Rc::clone(&lookup));
                 listeners.insert(port.clone(), tokio::task::spawn_local(task));
@@ -129,7 +129,7 @@ async fn run(shared: Arc<Shared>, coordinator: u16) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The ports of every server in cluster.json, with whom they lead to.
+/// Every port in `cluster.json`, with the process that listens on it.
 fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     #[derive(Default, Deserialize)]
     struct ClusterFile {
@@ -140,7 +140,7 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
     #[derive(Deserialize)]
     struct Server {
         name: String,
-        /// By what they are for.
+        /// The ports, by purpose.
         ports: BTreeMap<String, u16>,
         /// The ports of the replicas on this host, by shard.
         #[serde(default)]
@@ -157,7 +157,7 @@ fn ports_in(json: &[u8]) -> Vec<(u16, Party)> {
         let all = [(own, ports)].into_iter().chain(replicas);
         all.flat_map(|(party, ports)| ports.into_values().map(move |port| (port, party.clone())))
     };
-    // 0 stands for a port that is not chosen yet.
+    // Port 0 means that the port has not been chosen yet.
     file.servers.into_iter().flat_map(of).filter(|(port, _)| *port != 0).collect()
 }
 
@@ -190,10 +190,10 @@ async fn accept(
     }
 }
 
-/// For those who are no part of the cluster, such as a test that looks at a disk.
+/// Forwards a connection from outside the cluster, such as the test's own, without faults.
 async fn pass_plainly(mut client: TcpStream, address: &str) {
     if let Ok(mut server) = TcpStream::connect(address).await {
-        // Its end, however it comes, is the end of both sides.
+        // However the copy ends, both sides are closed.
         let _ = tokio::io::copy_bidirectional(&mut client, &mut server).await;
     }
 }

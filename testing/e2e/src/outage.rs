@@ -1,42 +1,41 @@
-//! Pure. Which errors of a load are explained by what the test has done, and which are not.
+//! Pure. Decides which client errors are explained by the faults that a test injected.
 
 use ring::{Point, RangeMap};
 
 use crate::client_error::{ClientError, ErrorKind};
 
-/// What a test has taken away.
+/// The component that a fault made unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Victim {
-    /// The server of that name: the keys on its ranges may be refused meanwhile.
+    /// The named shard. Requests for its keys may fail.
     Server(String),
-    /// A router: connections through it break.
+    /// A router. Connections to it may break.
     Router,
-    /// A router whose network was gone at that time, in milliseconds since 1970:
-    /// connections through it break, and any key may be refused that it had been asked for by then,
-    /// for it reaches no server; that answer comes when the network is back.
+    /// A router cut off from the network. Connections to it may break. Any request that it had
+    /// already received may fail, and that error arrives once the network is back.
     IsolatedRouter {
-        /// When nothing reached it any more.
+        /// When the router was isolated, in Unix milliseconds.
         isolated_ms: u64,
     },
-    /// All of it: any key may be refused meanwhile, and any connection may break.
+    /// The whole cluster. Any request may fail and any connection may break.
     Everything,
-    /// The room on the disk.
+    /// Free disk space.
     Disk,
 }
 
-/// A time in which something was not there.
+/// A period during which a component was unavailable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outage {
-    /// What.
+    /// The unavailable component.
     pub victim: Victim,
-    /// Since when, in milliseconds since 1970.
+    /// The start of the outage, in Unix milliseconds.
     pub from_ms: u64,
-    /// When it was seen to serve again.
+    /// When the component was seen to serve again, in Unix milliseconds.
     pub until_ms: u64,
 }
 
 impl Outage {
-    /// Whether an error is explained by this: by its kind, its keys and its times.
+    /// Whether this outage explains the error's kind, keys and timing.
     fn explains(&self, error: &ClientError, rings: &[RangeMap<String>]) -> bool {
         if error.answered_ms < self.from_ms || error.called_ms > self.until_ms {
             return false;
@@ -57,14 +56,14 @@ impl Outage {
     }
 }
 
-/// Whether a server had a key by one of the rings.
+/// Whether the shard owned `key` in any of `rings`.
 fn had(server: &str, key: &str, rings: &[RangeMap<String>]) -> bool {
     let point = Point::of(key.as_bytes());
     rings.iter().any(|ring| ring.get(point).is_some_and(|owner| owner == server))
 }
 
-/// The errors that no outage explains: at another time, or on ranges that the server had by none of
-/// the rings.
+/// Returns the errors that no outage explains. A shard's outage only explains errors on keys that
+/// it owned in one of `rings`.
 #[must_use]
 pub fn unexplained<'a>(
     errors: &'a [ClientError],

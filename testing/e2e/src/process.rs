@@ -1,5 +1,5 @@
-//! Shell. The processes of a cluster, found in /proc, so that no test has to believe what the
-//! cluster says about itself.
+//! Shell. Finds and signals a cluster's processes through /proc, so that tests do not depend on
+//! what the cluster reports about itself.
 
 use std::collections::BTreeMap;
 use std::env;
@@ -14,18 +14,18 @@ use stages::packages;
 
 use crate::wait;
 
-/// How long killed processes may take to be gone.
+/// Timeout for a signalled process to exit or stop.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
-/// Between two looks at whether one stands still.
+/// Interval between checks of whether a process has stopped.
 const LOOK_EVERY: Duration = Duration::from_millis(2);
 
-/// The number of a socket, as the kernel has it.
+/// The inode number of a socket.
 pub(crate) type SocketNumber = u64;
 
-/// A process that another one started.
+/// A process found in /proc.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// Its number.
+    /// The process ID.
     pub id: u32,
     arguments: Vec<String>,
 }
@@ -41,7 +41,7 @@ impl Process {
         own == Some(role) && (name.is_empty() || self.server().as_deref() == Some(name))
     }
 
-    /// The server that it is, or the copy of one.
+    /// The name of the shard or replica that this process runs.
     pub(crate) fn server(&self) -> Option<String> {
         let server = self.option("--name")?;
         Some(copy_name(server, self.option("--host").unwrap_or(server)))
@@ -58,24 +58,23 @@ impl Process {
         })
     }
 
-    /// Whether it still runs: a process that has ended and whose parent has not looked is gone.
+    /// Whether the process is still running. A zombie counts as exited.
     fn is_alive(&self) -> bool {
         let stat = stat(Path::new(&format!("/proc/{}", self.id)));
         stat.is_some_and(|(state, _)| state != 'Z')
     }
 }
 
-/// What the copy of a server on a host is called.
+/// Names a shard's replica on a host: `shard@host`, or just `shard` if the names are equal.
 #[must_use]
 pub fn copy_name(server: &str, host: &str) -> String {
     if server == host { server.to_owned() } else { format!("{server}@{host}") }
 }
 
-/// Whether there is such a program; says so if not, with the package of Debian that has it, or
-/// fails where the variable is set that forbids to skip anything.
+/// Whether `program` is installed. If not, prints a skip notice that names its Debian `package`.
 ///
 /// # Errors
-/// It has to be there, and is not.
+/// Fails if the program is missing and the environment variable `required` is set.
 pub fn is_installed(program: &str, package: &str, required: &str) -> anyhow::Result<bool> {
     let found = packages::is_there(program);
     if !found {
@@ -86,19 +85,19 @@ pub fn is_installed(program: &str, package: &str, required: &str) -> anyhow::Res
     Ok(found)
 }
 
-/// Waits until none of the processes runs any more.
+/// Waits until all of `processes` have exited.
 ///
 /// # Errors
-/// One of them does not end.
+/// Fails on a timeout.
 pub async fn wait_gone(processes: &[Process]) -> anyhow::Result<()> {
-    wait::until("the processes of the cluster end", GONE_WITHIN, async || {
+    wait::until("the cluster's processes exit", GONE_WITHIN, async || {
         let alive: Vec<u32> = processes.iter().filter(|p| p.is_alive()).map(|p| p.id).collect();
         if alive.is_empty() { Ok(()) } else { Err(alive) }
     })
     .await
 }
 
-/// The processes that a process started. Looks through /proc.
+/// Returns the direct children of a process.
 #[must_use]
 pub fn children_of(parent: u32) -> Vec<Process> {
     let children = parents().into_iter().filter(|(_, its_parent)| *its_parent == parent);
@@ -128,22 +127,21 @@ fn process(id: u32) -> Process {
     Process { id, arguments }
 }
 
-/// What a process or a thread does, as a letter of proc(5), and the process that started it.
+/// The state letter (see proc(5)) and parent ID of a process or thread.
 fn stat(directory: &Path) -> Option<(char, u32)> {
     let stat = fs::read_to_string(directory.join("stat")).ok()?;
     let mut words = stat.rsplit(") ").next()?.split(' ');
     Some((words.next()?.chars().next()?, words.next()?.parse().ok()?))
 }
 
-/// Whether no thread of a stopped process executes anything of its own any more; some may still
-/// wait in the kernel for a device.
+/// Whether no thread of the process can still run user code. Some may be blocked on I/O.
 fn stands_still(id: u32) -> bool {
     let threads = fs::read_dir(format!("/proc/{id}/task")).into_iter().flatten().flatten();
     let mut stats = threads.map(|thread| stat(&thread.path()));
     stats.all(|stat| stat.is_none_or(|(state, _)| matches!(state, 'T' | 't' | 'D' | 'Z' | 'X')))
 }
 
-/// Every socket that a process has.
+/// Returns the sockets that a process has open.
 pub(crate) fn sockets_of(id: u32) -> Vec<SocketNumber> {
     let files = fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
     let links = files.filter_map(|file| fs::read_link(file.path()).ok());
@@ -155,21 +153,21 @@ pub(crate) fn sockets_of(id: u32) -> Vec<SocketNumber> {
 /// Sends a signal to a process.
 ///
 /// # Errors
-/// There is no such process.
+/// Fails if the process does not exist.
 pub fn send(id: u32, signal: Signal) -> anyhow::Result<()> {
     let pid = i32::try_from(id).ok().and_then(Pid::from_raw).context("no such process id")?;
     kill_process(pid, signal).with_context(|| format!("cannot send {signal:?} to {id}"))
 }
 
-/// Stops a process (SIGSTOP), and waits until it stands still.
+/// Sends SIGSTOP and waits until every thread has stopped.
 ///
 /// # Errors
-/// There is none, or it does not stop.
+/// Fails if the process does not exist or does not stop in time.
 pub fn freeze(id: u32) -> anyhow::Result<()> {
     send(id, Signal::STOP)?;
     let deadline = Instant::now() + GONE_WITHIN;
     while !stands_still(id) {
-        ensure!(Instant::now() < deadline, "process {id} does not stop");
+        ensure!(Instant::now() < deadline, "process {id} did not stop");
         std::thread::sleep(LOOK_EVERY);
     }
     Ok(())

@@ -1,5 +1,4 @@
-//! Shell. A client of the Redis protocol, written for these tests alone: it shares no code with
-//! what it tests. Every wait has a limit.
+//! Shell. A RESP client that shares no code with the product. Every operation has a timeout.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,17 +8,17 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-/// How long an answer may take. Longer than every bounded wait of the router and the nodes.
+/// Timeout for a reply. It exceeds every timeout in routers and shards.
 pub(crate) const ANSWER_WITHIN: Duration = Duration::from_secs(30);
-/// The deepest answer that is read.
+/// The maximum nesting depth of a reply.
 const MAX_DEPTH: u32 = 16;
-/// Pages of one SCAN.
+/// The maximum number of pages in one scan.
 const MAX_SCAN_PAGES: usize = 10_000;
 
-/// One answer.
+/// A RESP reply.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// `+OK`; and as it came what RESP3 has besides for a single value, such as `#t`.
+    /// `+OK`, or the raw line of a RESP3 scalar such as `#t`.
     Simple(String),
     /// `-ERR …`
     Error(String),
@@ -29,23 +28,23 @@ pub enum Answer {
     Bulk(Option<Vec<u8>>),
     /// `*…`
     Array(Vec<Answer>),
-    /// A map, a set or a push of RESP3, flat, with its sign.
+    /// A RESP3 map, set or push: its type marker and its flattened elements.
     Other(char, Vec<Answer>),
 }
 
 impl Answer {
-    /// Reads one answer that is all of these bytes.
+    /// Parses `bytes` as exactly one reply.
     ///
     /// # Errors
-    /// They are not one answer.
+    /// Fails if the reply is malformed, incomplete or followed by more bytes.
     pub fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
         match read(bytes, 0)? {
             Some((answer, end)) if end == bytes.len() => Ok(answer),
-            _ => bail!("not one answer: {}", bytes.escape_ascii()),
+            _ => bail!("not exactly one reply: {}", bytes.escape_ascii()),
         }
     }
 
-    /// The answer as text, for messages and comparisons in tests.
+    /// Formats the reply for messages and comparisons.
     #[must_use]
     pub fn text(&self) -> String {
         match self {
@@ -60,7 +59,7 @@ impl Answer {
         }
     }
 
-    /// Its elements, where it has some.
+    /// The elements of an aggregate reply. Other replies have none.
     #[must_use]
     pub fn items(&self) -> &[Self] {
         match self {
@@ -69,7 +68,7 @@ impl Answer {
         }
     }
 
-    /// Its bytes, where it is a string.
+    /// The contents of a simple or bulk string.
     #[must_use]
     pub fn bytes(&self) -> Option<&[u8]> {
         match self {
@@ -80,81 +79,81 @@ impl Answer {
     }
 }
 
-/// One connection.
+/// A connection to a RESP server.
 pub struct Client {
     stream: TcpStream,
-    /// Bytes that were read and not yet used begin at `used`.
+    /// The read buffer. Unparsed bytes start at `used`.
     received: Vec<u8>,
     used: usize,
 }
 
 impl Client {
-    /// Connects.
+    /// Connects to `address`.
     ///
     /// # Errors
-    /// Nobody listens there.
+    /// Fails if the connection is refused or times out.
     pub async fn connect(address: &str) -> anyhow::Result<Self> {
         let stream = timeout(ANSWER_WITHIN, TcpStream::connect(address))
             .await
-            .context("no connection in time")?
+            .context("timed out connecting")?
             .with_context(|| format!("cannot connect to {address}"))?;
         stream.set_nodelay(true)?;
         Ok(Self { stream, received: Vec::with_capacity(64 * 1024), used: 0 })
     }
 
-    /// Sends one command and takes its answer.
+    /// Sends one command and reads its reply.
     ///
     /// # Errors
-    /// The connection broke, or no answer came in time.
+    /// Fails on a connection error, a timeout or a malformed reply.
     pub async fn call(&mut self, arguments: &[&[u8]]) -> anyhow::Result<Answer> {
         self.send(&frame(arguments)).await?;
         self.answer().await
     }
 
-    /// Sends a command of words and takes its answer as text.
+    /// Sends a space-separated command and returns its reply as text.
     ///
     /// # Errors
-    /// As of [`Self::call`].
+    /// Fails if [`Self::call`] fails.
     pub async fn words(&mut self, command: &str) -> anyhow::Result<String> {
         let arguments: Vec<&[u8]> = command.split(' ').map(str::as_bytes).collect();
         Ok(self.call(&arguments).await?.text())
     }
 
-    /// The same, for a command that has to be answered so.
+    /// Sends a space-separated command and checks its reply.
     ///
     /// # Errors
-    /// As of [`Self::call`], or another answer.
+    /// Fails if [`Self::call`] fails or the reply is not `expected`.
     pub async fn require(&mut self, command: &str, expected: &str) -> anyhow::Result<()> {
         let answer = self.words(command).await?;
         ensure!(answer == expected, "{command}: {answer}");
         Ok(())
     }
 
-    /// Sends bytes as they are.
+    /// Sends raw bytes.
     ///
     /// # Errors
-    /// The connection broke.
+    /// Fails on a connection error or a timeout.
     pub async fn send(&mut self, bytes: &[u8]) -> anyhow::Result<()> {
         timeout(ANSWER_WITHIN, self.stream.write_all(bytes))
             .await
-            .context("the other side takes nothing any more")?
+            .context("timed out sending")?
             .context("cannot send")
     }
 
-    /// Takes the next answer.
+    /// Reads the next reply.
     ///
     /// # Errors
-    /// The connection broke, no answer came in time, or it is not RESP.
+    /// Fails on a connection error, a timeout or a malformed reply.
     pub async fn answer(&mut self) -> anyhow::Result<Answer> {
         let next = next(&mut self.stream, &mut self.received, &mut self.used);
-        Ok(timeout(ANSWER_WITHIN, next).await.context("no answer in time")??.0)
+        Ok(timeout(ANSWER_WITHIN, next).await.context("timed out reading")??.0)
     }
 
-    /// Every key that SCAN finds with these words behind its cursor; or the error, in place of
-    /// them.
+    /// Runs a full SCAN with the given options and returns the keys. If the server replies with an
+    /// error, the set contains only that error.
     ///
     /// # Errors
-    /// As of [`Self::call`], or it does not end.
+    /// Fails if [`Self::call`] fails or the scan does not terminate.
     pub async fn scan(&mut self, words: &[impl AsRef<[u8]>]) -> anyhow::Result<BTreeSet<Vec<u8>>> {
         let (mut found, mut cursor) = (BTreeSet::new(), b"0".to_vec());
         for _ in 0..MAX_SCAN_PAGES {
@@ -165,19 +164,19 @@ impl Client {
                 return Ok(BTreeSet::from([page.text().into_bytes()]));
             };
             found.extend(keys.items().iter().filter_map(Answer::bytes).map(<[u8]>::to_vec));
-            cursor = next.bytes().context("a cursor is a string")?.to_vec();
+            cursor = next.bytes().context("the cursor is not a string")?.to_vec();
             if cursor == b"0" {
                 return Ok(found);
             }
         }
-        bail!("a SCAN of more than {MAX_SCAN_PAGES} pages")
+        bail!("SCAN exceeded {MAX_SCAN_PAGES} pages")
     }
 
-    /// Sends commands at once and takes their answers, each also as it came. Both at a time:
-    /// neither side may wait for the other one to read.
+    /// Pipelines `commands` and returns each reply with its raw bytes. Sends and receives
+    /// concurrently, so that full socket buffers cannot cause a deadlock.
     ///
     /// # Errors
-    /// As of [`Self::call`].
+    /// Fails on a connection error, a timeout or a malformed reply.
     pub async fn exchange(
         &mut self,
         commands: &[Vec<u8>],
@@ -193,11 +192,11 @@ impl Client {
             Ok(answers)
         };
         let both = async { tokio::try_join!(send, take) };
-        Ok(timeout(ANSWER_WITHIN, both).await.context("no answer in time")??.1)
+        Ok(timeout(ANSWER_WITHIN, both).await.context("the pipeline timed out")??.1)
     }
 }
 
-/// The next answer, and its bytes.
+/// Reads the next reply and returns it with its raw bytes.
 async fn next(
     reads: &mut (impl AsyncRead + Unpin),
     received: &mut Vec<u8>,
@@ -214,11 +213,11 @@ async fn next(
             }
             return Ok((answer, bytes));
         }
-        ensure!(reads.read_buf(received).await? > 0, "the other side closed the connection");
+        ensure!(reads.read_buf(received).await? > 0, "the server closed the connection");
     }
 }
 
-/// The bytes of a command.
+/// Encodes a command.
 #[must_use]
 pub fn frame(arguments: &[&[u8]]) -> Vec<u8> {
     let mut bytes = format!("*{}\r\n", arguments.len()).into_bytes();
@@ -230,7 +229,7 @@ pub fn frame(arguments: &[&[u8]]) -> Vec<u8> {
     bytes
 }
 
-/// The first answer and where it ends, or `None` where bytes are missing.
+/// Parses the first reply and returns it with its length, or `None` if it is incomplete.
 pub(crate) fn read(bytes: &[u8], depth: u32) -> anyhow::Result<Option<(Answer, usize)>> {
     ensure!(depth <= MAX_DEPTH, "nested deeper than {MAX_DEPTH}");
     let Some(length) = bytes.windows(2).position(|pair| pair == b"\r\n") else { return Ok(None) };
@@ -276,7 +275,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_answer_ends_where_its_last_element_ends() {
+    fn a_reply_ends_after_its_last_element() {
         for frame in [
             &b"+OK\r\n"[..],
             b"-ERR no\r\n",

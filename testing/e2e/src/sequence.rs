@@ -1,10 +1,10 @@
-//! Pure. Judges the history of a key that one client writes, one write after the other, and all
-//! clients read: values, values that expire, and deletions.
+//! Pure. A linearizability checker for a key with one sequential writer and many readers. Writes
+//! set a value, with or without a TTL, or delete the key.
 //!
-//! The order of the writes is known, so it is enough to find for each read the earliest version
-//! that it can have seen: one that fits its times and is not before what a read saw that was over
-//! earlier. Taking the earliest leaves the most room for all others, so this decides. A writer
-//! whose write has an unknown outcome leaves the key alone afterwards.
+//! The order of the writes is known, so it suffices to assign each read the earliest version that
+//! fits its interval and is no older than what any already completed read saw. The earliest version
+//! constrains later reads least, so this greedy choice is exact. After a write of unknown outcome,
+//! the writer must not write the key again.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap};
@@ -12,59 +12,59 @@ use std::collections::{BTreeMap, BinaryHeap};
 use crate::operation;
 use crate::register::{NIL, Value};
 
-/// How far an expiry may be off: servers count in milliseconds, and look at their clock before
-/// they do what was asked.
+/// Tolerance for expiry times, in nanoseconds. Shards count in milliseconds and read the clock
+/// before they execute a command.
 const EXPIRY_TOLERANCE: u64 = 100_000_000;
 
-/// What a client did and what came of it.
+/// An action with its invocation and completion times.
 pub type Operation = operation::Operation<Action>;
 
-/// What an operation was, and how it ended.
+/// An operation and its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// The writer's next write, and how it ended.
+    /// The writer's next write and its outcome.
     Write(Write, Outcome),
     /// A read and what it returned.
     Read(Value),
 }
 
-/// What was written.
+/// A write to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// A value that stays.
+    /// Sets a value without a TTL.
     Set(Value),
-    /// A value that expires after so many nanoseconds.
+    /// Sets a value with a TTL in nanoseconds.
     SetExpiring(Value, u64),
-    /// No value.
+    /// Deletes the key.
     Delete,
 }
 
-/// How a write ended.
+/// The outcome of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// Acknowledged. Of a deletion: whether there had been a key.
+    /// Acknowledged. For a deletion, the flag says whether the key existed.
     Done(bool),
-    /// Nobody knows whether it was applied.
+    /// The write may or may not have been applied.
     Uncertain,
-    /// Refused with the promise that it was not applied.
+    /// Rejected, and guaranteed not to have been applied.
     Refused,
 }
 
-/// A state of the key: by a write, or by an expiry.
+/// A state of the key, produced by a write or an expiry.
 #[derive(Clone, Copy, Debug)]
 struct Version {
     value: Value,
     is_expiry: bool,
-    /// It can be there from here on.
+    /// The earliest time at which this version can be visible.
     from: u64,
-    /// It, or a later one, is there from here on.
+    /// The time from which this version or a later one must be visible.
     surely_from: u64,
 }
 
-/// Judges the operations of one key; the writes in the order in which they were made.
+/// Checks the operations on one key. The writes must be in the order in which they were issued.
 ///
 /// # Errors
-/// Why they cannot be.
+/// Describes an operation that cannot be linearized.
 pub fn check(operations: &[Operation]) -> Result<(), String> {
     let versions = versions(operations)?;
     let mut of_value: BTreeMap<Value, Vec<usize>> = BTreeMap::new();
@@ -78,7 +78,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
 
     let mut reads: Vec<(&Operation, Value)> = operations.iter().filter_map(read_of).collect();
     reads.sort_by_key(|(read, _)| read.called);
-    // Reads that are not known to be over yet, by the time of their answer, with what they saw.
+    // Reads that may overlap the current one, by completion time, with the version that each saw.
     let mut open = BinaryHeap::new();
     let mut oldest = 0;
     for (read, value) in reads {
@@ -98,7 +98,7 @@ pub fn check(operations: &[Operation]) -> Result<(), String> {
         };
         let Some(seen) = candidates.iter().find(can_be) else {
             return Err(format!(
-                "{read:?} saw nothing that it could; version {oldest} was there before"
+                "{read:?} saw an impossible value; version {oldest} was already visible"
             ));
         };
         open.push(Reverse((read.answered, *seen)));
@@ -120,7 +120,7 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
         let Action::Write(write, outcome) = operation.action else { continue };
         let answered = match outcome {
             Outcome::Refused => continue,
-            // Nothing could be judged.
+            // The order of the writes would be unknown.
             _ if open_end => return Err(format!("{operation:?} follows one of unknown outcome")),
             Outcome::Done(_) => operation.answered,
             Outcome::Uncertain => u64::MAX,
@@ -128,7 +128,7 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
         if let (Write::Delete, Outcome::Done(found)) = (write, outcome)
             && !is_possible(&versions, operation, found)
         {
-            return Err(format!("{operation:?} found the wrong thing"));
+            return Err(format!("{operation:?} misreported whether the key existed"));
         }
         open_end = outcome == Outcome::Uncertain;
         let (value, lives) = match write {
@@ -151,7 +151,7 @@ fn versions(operations: &[Operation]) -> Result<Vec<Version>, String> {
     Ok(versions)
 }
 
-/// Whether a deletion may have found a key, or none, by what was there before it.
+/// Whether a deletion's result is consistent with the preceding version.
 fn is_possible(versions: &[Version], deletion: &Operation, found: bool) -> bool {
     match versions.last() {
         Some(expiry) if expiry.is_expiry && found => deletion.called <= expiry.surely_from,

@@ -1,5 +1,4 @@
-//! Shell. One server of a ring as a process of its own: started, asked and killed without anybody
-//! who supervises it.
+//! Shell. Runs a single shard as an unsupervised process that a test starts, queries and kills.
 
 use std::fs::{self, OpenOptions};
 use std::path::PathBuf;
@@ -13,41 +12,37 @@ use crate::cluster::{binary, free_address};
 use crate::process::{Signal, children_of, freeze, send};
 use crate::{http, wait};
 
-/// The cluster to which all servers of these tests belong.
+/// The cluster ID of all standalone shards.
 pub const CLUSTER: &str = "0123456789abcdef0123456789abcdef";
-/// How long a server may take to serve after its start.
 const READY_WITHIN: Duration = Duration::from_secs(30);
-/// How long a server may take to end once it has been told to, or once it must.
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
-/// How much of the output is shown where something fails.
+/// Bytes of the process's output to include in an error.
 const OUTPUT_BYTES_SHOWN: usize = 4_000;
 
-/// A server, running or not.
+/// A shard process, which can be stopped and restarted.
 pub(crate) struct Server {
-    /// Its name in the ring.
     pub(crate) name: String,
-    /// Its data directory.
     pub(crate) data: PathBuf,
-    /// Where it speaks RESP.
+    /// The RESP address.
     pub(crate) resp: String,
-    /// Where it is administered.
+    /// The address of the admin API.
     pub(crate) http: String,
-    /// Where other servers hand over data.
+    /// The address for incoming handoffs.
     pub(crate) peer: String,
-    /// A program before the server's own at the next start, such as a tracer with its options.
+    /// A command prefix for the next start, such as a tracer and its options.
     pub(crate) wrapper: Vec<String>,
-    /// Where its output goes; it grows over all starts.
+    /// The output file, which every start appends to.
     log: PathBuf,
-    /// Where it reads the ring document, `host:port`.
+    /// The `host:port` from which the shard fetches the ring document.
     coordinator: String,
     durability: &'static str,
     child: Option<Child>,
-    /// How long the output was at the latest start.
+    /// The size of the output file at the latest start.
     log_start: usize,
 }
 
 impl Server {
-    /// Chooses ports, and starts nothing. Durability is `always` or `everysec`.
+    /// Chooses ports without starting the process. `durability` is `always` or `everysec`.
     pub(crate) fn prepare(
         name: String,
         data: PathBuf,
@@ -70,9 +65,9 @@ impl Server {
         })
     }
 
-    /// Starts the process and waits for nothing.
+    /// Starts the process without waiting for it to become ready.
     pub(crate) fn start(&mut self) -> anyhow::Result<()> {
-        ensure!(self.child.is_none() || self.ended()?.is_some(), "{} runs already", self.name);
+        ensure!(self.child.is_none() || self.ended()?.is_some(), "{} is running", self.name);
         let log = OpenOptions::new().create(true).append(true).open(&self.log)?;
         self.log_start = usize::try_from(log.metadata()?.len())?;
         let mut words = self.wrapper.iter().map(Into::into).chain([binary()?.into_os_string()]);
@@ -85,7 +80,7 @@ impl Server {
             .args(["--coordinator", &format!("http://{}", self.coordinator)])
             .args(["--durability", self.durability, "--disk-reserve-bytes", "1048576"])
             .args(["--delete-after", "0"])
-            // It must not outlive the tests.
+            // The process must not outlive the test.
             .arg("--exit-with-stdin")
             .stdin(Stdio::piped())
             .stdout(Stdio::from(log.try_clone()?))
@@ -94,23 +89,23 @@ impl Server {
         Ok(())
     }
 
-    /// How it ended, if it has.
+    /// Returns the exit status if the process has exited.
     pub(crate) fn ended(&mut self) -> anyhow::Result<Option<ExitStatus>> {
-        Ok(self.child.as_mut().context("it was never started")?.try_wait()?)
+        Ok(self.child.as_mut().context("the shard was never started")?.try_wait()?)
     }
 
-    /// Waits until it serves, or has ended: `Err` inside.
+    /// Waits until the shard is admitted. The inner `Err` means that it exited first.
     pub(crate) async fn serves_or_ends(&mut self) -> anyhow::Result<Result<NodeState, ExitStatus>> {
         self.answers_or_ends(READY_WITHIN, |state| state.admitted).await
     }
 
-    /// The same for any condition on what it says of itself, and within any time.
+    /// Waits until the shard's state satisfies `condition`. The inner `Err` means that it exited.
     pub(crate) async fn answers_or_ends(
         &mut self,
         limit: Duration,
         condition: impl Fn(&NodeState) -> bool,
     ) -> anyhow::Result<Result<NodeState, ExitStatus>> {
-        let what = format!("{} answers as it should", self.name);
+        let what = format!("{} reaches the expected state", self.name);
         let answered = wait::until(&what, limit, async || {
             if let Some(status) = self.ended()? {
                 return Ok(Err(status));
@@ -122,28 +117,28 @@ impl Server {
         answered.await.with_context(|| self.output())
     }
 
-    /// Waits until it answers, whether it serves or not.
+    /// Waits until the admin API responds, whether or not the shard is admitted.
     pub(crate) async fn wait_answers(&mut self) -> anyhow::Result<NodeState> {
         let answered = self.answers_or_ends(READY_WITHIN, |_| true).await?;
         answered.map_err(|status| self.ended_with(status))
     }
 
-    /// Waits until it serves.
+    /// Waits until the shard is admitted.
     pub(crate) async fn wait_serves(&mut self) -> anyhow::Result<NodeState> {
         let served = self.serves_or_ends().await?;
         served.map_err(|status| self.ended_with(status))
     }
 
     fn ended_with(&self, status: ExitStatus) -> anyhow::Error {
-        anyhow!("{} ended ({status}):\n{}", self.name, self.output())
+        anyhow!("{} exited ({status}):\n{}", self.name, self.output())
     }
 
-    /// What it says of itself.
+    /// Fetches the shard's state from the admin API.
     pub(crate) async fn state(&self) -> anyhow::Result<NodeState> {
         http::get(&self.http, "/admin/v1/state").await
     }
 
-    /// Asks for a change, and expects that it is accepted.
+    /// Requests a change and checks that it is accepted.
     pub(crate) async fn change(&self, term: u64, change: Change) -> anyhow::Result<()> {
         let (what, incarnation) = (change.name(), self.state().await?.server.incarnation);
         let request = Request { term, incarnation, change };
@@ -152,20 +147,20 @@ impl Server {
         Ok(())
     }
 
-    /// Stops it in the middle of whatever it does. What it waits for in the kernel may still come
-    /// to an end there, but nobody is told any more.
+    /// Freezes the process with SIGSTOP. Pending I/O may still complete in the kernel, but the
+    /// shard can no longer acknowledge it.
     pub(crate) fn freeze(&self) -> anyhow::Result<()> {
-        let id = self.child.as_ref().context("it does not run")?.id();
+        let id = self.child.as_ref().context("the shard is not running")?.id();
         freeze(id).with_context(|| self.name.clone())
     }
 
-    /// Kills it without notice, and waits until it is gone. A wrapper does not take the server with
-    /// it.
+    /// Sends SIGKILL and reaps the process. A wrapped shard does not die with its wrapper, so it is
+    /// killed separately.
     pub(crate) fn kill(&mut self) -> anyhow::Result<()> {
-        let mut child = self.child.take().context("it does not run")?;
+        let mut child = self.child.take().context("the shard is not running")?;
         if !self.wrapper.is_empty() && child.try_wait()?.is_none() {
             for wrapped in children_of(child.id()) {
-                // What cannot be killed has ended already.
+                // The process may have exited already.
                 let _ = send(wrapped.id, Signal::KILL);
             }
         }
@@ -174,10 +169,10 @@ impl Server {
         Ok(())
     }
 
-    /// Asks it to end, and waits until it has. A wrapper is not told anything, and ends as the
-    /// server does, whose standard input ends.
+    /// Shuts the shard down and waits for it to exit. A wrapper gets no signal: closing stdin stops
+    /// the shard, and the wrapper exits with it.
     pub(crate) async fn stop(&mut self) -> anyhow::Result<ExitStatus> {
-        let child = self.child.as_mut().context("it was never started")?;
+        let child = self.child.as_mut().context("the shard was never started")?;
         if self.wrapper.is_empty() && child.try_wait()?.is_none() {
             send(child.id(), Signal::TERM)?;
         }
@@ -185,13 +180,13 @@ impl Server {
         self.wait_end().await
     }
 
-    /// Waits until it has ended by itself.
+    /// Waits for the process to exit, without signalling it.
     pub(crate) async fn wait_end(&mut self) -> anyhow::Result<ExitStatus> {
-        let what = format!("{} ends", self.name);
-        wait::until(&what, ENDS_WITHIN, async || self.ended()?.context("it runs")).await
+        let what = format!("{} exits", self.name);
+        wait::until(&what, ENDS_WITHIN, async || self.ended()?.context("still running")).await
     }
 
-    /// The end of what it printed since its latest start.
+    /// Returns the tail of the output since the latest start.
     pub(crate) fn output(&self) -> String {
         let bytes = fs::read(&self.log).unwrap_or_default();
         let start = self.log_start.max(bytes.len().saturating_sub(OUTPUT_BYTES_SHOWN));
@@ -201,7 +196,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // It may not run.
+        // The process may not be running.
         let _ = self.kill();
     }
 }

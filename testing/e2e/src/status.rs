@@ -1,122 +1,122 @@
-//! Pure. What `GET /status` answers, read as a stranger would read it.
+//! Pure. The response of `GET /status`, declared independently of the product's own types.
 
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-/// The state of a cluster.
+/// The status of a cluster.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Status {
-    /// The servers of the ring, and leavers that still own something.
+    /// The ring's members, and leaving shards that still own ranges.
     pub servers: Vec<Server>,
-    /// The change that is going on.
+    /// The rebalance in progress.
     pub rebalance: Option<Rebalance>,
-    /// The latest change that is over.
+    /// The most recently finished rebalance.
     pub last_rebalance: Option<Rebalance>,
-    /// What keeps the cluster from being as it was asked to be.
+    /// Why the cluster is not in its desired state.
     #[serde(default)]
     pub reasons: Vec<String>,
-    /// Volumes that are gone with what they owned.
+    /// Volumes that were lost with their data.
     pub lost: Vec<Lost>,
-    /// The share of the ring in which hash tags count.
+    /// The fraction of the ring on which hash tags are enabled.
     pub hash_tags: f64,
-    /// What the router that answers says of itself.
+    /// Statistics of the router that served the request.
     pub router: Router,
 }
 
-/// A volume that is gone.
+/// A lost volume.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Lost {
-    /// Whose it was.
+    /// The shard and incarnation that were lost.
     pub server: Volume,
-    /// The share of the ring that it owned.
+    /// The fraction of the ring that the shard owned.
     pub share: f64,
 }
 
-/// A server on one volume.
+/// One incarnation of a shard.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct Volume {
-    /// The server's name.
+    /// The shard's name.
     pub name: String,
-    /// Which volume under that name.
+    /// Distinguishes volumes that have had the same shard name.
     pub incarnation: String,
 }
 
-/// A router.
+/// A router's statistics.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Router {
-    /// How long writes waited because their range changed its server.
+    /// How long writes waited while their range was handed off.
     pub write_pause: WritePause,
 }
 
-/// Figures of a router's life, in milliseconds.
+/// Write pauses since the router started, in milliseconds.
 #[derive(Clone, Copy, Debug, Deserialize)]
 pub struct WritePause {
     /// How many writes waited.
     pub count: u64,
     /// The median.
     pub p50_ms: f64,
-    /// 99 of 100 were shorter.
+    /// The 99th percentile.
     pub p99_ms: f64,
-    /// The longest.
+    /// The maximum.
     pub max_ms: f64,
 }
 
-/// One server.
+/// The status of a shard.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Server {
-    /// Its name.
+    /// The shard's name.
     pub name: String,
-    /// Where it speaks RESP, `host:port`.
+    /// The RESP address, as `host:port`.
     pub address: Option<String>,
     /// `member`, `joining`, `leaving` or `retired`.
     pub role: String,
-    /// Whether it serves.
+    /// Whether the shard is serving requests.
     pub ready: bool,
-    /// Where it has several.
+    /// The replication status, or `None` for an unreplicated shard.
     #[serde(default)]
     pub copies: Option<Copies>,
 }
 
-/// The copies of a server.
+/// The status of a shard's replica group.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Copies {
-    /// How many have everything.
+    /// The number of replicas that are in sync.
     pub complete: u16,
-    /// The host of the one that acts as the server.
+    /// The leader's host.
     pub leader: Option<String>,
-    /// How each stands, by its host.
+    /// The state of each replica, by host.
     pub hosts: BTreeMap<String, serde_json::Value>,
-    /// Whether they are as they shall be.
+    /// Whether the group is in its desired state.
     pub settled: bool,
 }
 
-/// A change of the ring that is going on.
+/// A rebalance that is in progress or finished.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Rebalance {
-    /// What moves.
+    /// The handoffs of the rebalance.
     pub handoffs: Vec<Handoff>,
 }
 
-/// One server gives ranges to another.
+/// A transfer of ranges from one shard to another.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Handoff {
-    /// Its name.
+    /// The handoff's ID.
     pub id: String,
-    /// Who gives.
+    /// The shard that sends the ranges.
     pub source: String,
-    /// Who receives.
+    /// The shard that receives the ranges.
     pub target: String,
-    /// How far it is.
+    /// The handoff's phase.
     pub state: String,
-    /// Keys that have arrived.
+    /// The number of keys that have arrived.
     pub keys_moved: u64,
-    /// Keys that there are to move.
+    /// The total number of keys to move.
     pub keys_total: u64,
 }
 
 impl Status {
-    /// Whether nothing moves and every server of `count` serves, with all its copies.
+    /// Whether there is no rebalance and exactly `count` shards, all ready with settled replicas.
     #[must_use]
     pub fn is_settled(&self, count: usize) -> bool {
         self.rebalance.is_none()
@@ -127,7 +127,7 @@ impl Status {
                 .all(|server| server.ready && server.copies.as_ref().is_none_or(|it| it.settled))
     }
 
-    /// The names of the servers, in order.
+    /// The sorted names of the shards.
     #[must_use]
     pub fn names(&self) -> Vec<String> {
         let mut names: Vec<String> = self.servers.iter().map(|one| one.name.clone()).collect();
@@ -135,7 +135,7 @@ impl Status {
         names
     }
 
-    /// A handoff whose data is on the way: some of it has arrived, and much is still to come.
+    /// Returns a handoff that has moved some of its keys, but less than 90%.
     #[must_use]
     pub fn handoff_half_way(&self) -> Option<&Handoff> {
         self.rebalance.as_ref()?.handoffs.iter().find(|handoff| {

@@ -1,23 +1,22 @@
-//! Pure. The commands that a document shows with their output, and whether what they really print
-//! is the same.
+//! Pure. Extracts console transcripts from a Markdown document and compares them with real output.
 //!
-//! In a block that begins with three back-quotes and `console`, a line that begins with `$ ` is a
-//! command, and the lines below are what it prints. White space may differ in length. A line of
-//! `...` stands for any lines, and a word that ends in `...` for any words that begin so, up to the
-//! end of the line. Ages vary from run to run, and any two are alike.
+//! In a fenced `console` block, a line that starts with `$ ` is a command, and the lines below it
+//! are its expected output. The amount of whitespace is ignored. A line of `...` matches any number
+//! of lines. A word that ends in `...` matches the rest of a line that continues with that prefix.
+//! Ages such as `42s` vary between runs, so any two of them match.
 
-/// A command and what it should print.
+/// A command and its expected output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The number of its line in the document, from 1.
+    /// The command's line number in the document, starting at 1.
     pub line: usize,
     /// The command.
     pub command: String,
-    /// What should be printed.
+    /// The expected lines of output.
     pub output: Vec<String>,
 }
 
-/// The steps below a heading (such as `## On Kubernetes`), up to the next one of the same level.
+/// Returns the steps under a heading such as `## On Kubernetes`, up to the next of the same level.
 #[must_use]
 pub fn steps(document: &str, heading: &str) -> Vec<Step> {
     let level = heading.split(' ').next().unwrap_or_default().to_owned() + " ";
@@ -45,10 +44,10 @@ pub fn steps(document: &str, heading: &str) -> Vec<Step> {
     steps
 }
 
-/// Compares what was printed with what should have been.
+/// Compares actual output with expected output.
 ///
 /// # Errors
-/// The first line that differs.
+/// Describes the first line that differs.
 pub fn compare(expected: &[String], printed: &str) -> Result<(), String> {
     let printed: Vec<&str> = printed.lines().filter(|line| !line.trim().is_empty()).collect();
     let expected: Vec<&str> = expected.iter().map(String::as_str).collect();
@@ -57,14 +56,14 @@ pub fn compare(expected: &[String], printed: &str) -> Result<(), String> {
 
 fn compare_lines(expected: &[&str], printed: &[&str]) -> Result<(), String> {
     let Some((line, rest)) = expected.split_first() else {
-        return printed.first().map_or(Ok(()), |line| Err(format!("printed besides: {line}")));
+        return printed.first().map_or(Ok(()), |line| Err(format!("unexpected line: {line}")));
     };
     if line.trim() == "..." {
         let ends = (0..=printed.len()).map(|skipped| compare_lines(rest, &printed[skipped..]));
         return ends.reduce(Result::or).unwrap_or(Ok(()));
     }
     match printed.split_first() {
-        None => Err(format!("not printed: {line}")),
+        None => Err(format!("missing line: {line}")),
         Some((other, others)) if is_same_line(line, other) => compare_lines(rest, others),
         Some((other, _)) => Err(format!("expected: {line}\nprinted:  {other}")),
     }
@@ -86,7 +85,7 @@ fn is_same_line(expected: &str, printed: &str) -> bool {
     words.next().is_none()
 }
 
-/// Such as `42s`, `3m10s`, `2d`.
+/// Whether `word` is an age such as `42s`, `3m10s` or `2d`.
 fn is_age(word: &str) -> bool {
     let mut digits = 0;
     for letter in word.chars() {
@@ -108,7 +107,7 @@ mod tests {
         ```\n## There\n```console\n$ no\n```\n";
 
     #[test]
-    fn steps_are_those_of_the_section() {
+    fn steps_come_only_from_the_given_section() {
         let found = steps(DOCUMENT, "## Here");
         let commands: Vec<&str> = found.iter().map(|step| step.command.as_str()).collect();
         assert_eq!(commands, ["one", "three", "four"]);
@@ -117,7 +116,7 @@ mod tests {
         assert_eq!(found.first().map(|step| step.line), Some(8));
     }
 
-    /// Compares, lines separated by `/`.
+    /// Compares outputs whose lines are separated by `/`.
     fn same(expected: &str, printed: &str) -> bool {
         let expected: Vec<String> = expected.split('/').map(ToOwned::to_owned).collect();
         compare(&expected, &printed.replace('/', "\n")).is_ok()

@@ -1,5 +1,5 @@
-//! Shell. Torture of real processes: clusters live, clients work, things go wrong, sizes change,
-//! and after each round every key is judged. See `ringkv-torture --help`.
+//! Shell. Randomized fault testing of real processes. Clients run while faults are injected and the
+//! cluster is rescaled, and every key is checked after each round. See `ringkv-torture --help`.
 
 mod inject;
 mod plan;
@@ -22,13 +22,13 @@ use plan::{Life, Nemesis, Options, ROUNDS_A_LIFE};
 use report::Summary;
 use round::{Failure, Settled, Stage, Story};
 
-/// How many bad keys of a round are written down with their history.
+/// The maximum number of violating keys whose history is saved for a round.
 const MAX_KEYS_KEPT: usize = 20;
 
-/// Runs a campaign with these arguments to its end.
+/// Runs a campaign with the given command-line arguments.
 ///
 /// # Errors
-/// It could not be run, or something was that must not be.
+/// Fails if the campaign cannot run or finds a violation.
 pub async fn run(arguments: &[String]) -> anyhow::Result<()> {
     let name = "ringkv-torture".to_owned();
     let options = Options::parse_from([&name].into_iter().chain(arguments));
@@ -48,7 +48,7 @@ pub async fn run(arguments: &[String]) -> anyhow::Result<()> {
 
 struct Campaign {
     options: Options,
-    /// The command that does the same again, but for where it begins and ends.
+    /// The command that reproduces this campaign, without its first cluster and round count.
     repeat: String,
     began: Instant,
     summary: Summary,
@@ -60,7 +60,7 @@ impl Campaign {
             || self.summary.rounds >= self.options.rounds
     }
 
-    /// Makes a cluster and tortures it, until its rounds are over or something must not be.
+    /// Creates a cluster and runs its rounds, stopping at the first violation.
     async fn life(&mut self, number: u32) -> anyhow::Result<()> {
         let life = self.options.life(number);
         self.summary.lives += 1;
@@ -95,7 +95,9 @@ impl Campaign {
             }
         }
         if let Err(error) = cluster.stop().await {
-            self.summary.violations.push(format!("cluster {number} does not end well: {error:#}"));
+            self.summary
+                .violations
+                .push(format!("cluster {number} failed to shut down: {error:#}"));
         }
         Ok(())
     }
@@ -108,7 +110,8 @@ impl Campaign {
         }
         .apart()
         .bytes_per_second(life.bytes_per_second);
-        // The proxy holds up all bytes while it looks whose a new connection is.
+        // The proxy stalls all traffic while it identifies a new connection, so avoid it if
+        // possible.
         let needs_proxy = nemeses.iter().any(|it| !matches!(it, Nemesis::Stop));
         options.more.extend(needs_proxy.then(|| format!("--reached-at={REACHED_AT}")));
         options.more.push(format!("--copies={}", self.options.copies));
@@ -122,7 +125,7 @@ impl Campaign {
             disk = Disk::mount(&place, inject::DISK_SIZE);
             ensure!(
                 disk.is_some() || !gets_full,
-                "only root can mount a small disk; leave full-disk out"
+                "mounting a disk requires root; omit the full-disk nemesis"
             );
             cluster.data = place.join("data");
         }
@@ -134,7 +137,7 @@ impl Campaign {
         Ok((cluster, injector))
     }
 
-    /// Writes down all that is known about a failure.
+    /// Saves the timeline, histories and logs of a failed round.
     fn keep(
         &mut self,
         life: u32,
@@ -151,7 +154,7 @@ impl Campaign {
         let repeat = format!("{} --first-life {life} --rounds {}", self.repeat, index + 1);
         let mut text = format!("{repeat}\n\n{story}\n");
         let what = match failure {
-            // What is wrong comes before all that was printed.
+            // Put the root cause first, ahead of the cluster's lengthy output.
             Failure::Other(error) => format!("{}\n{error:#}", error.root_cause()),
             Failure::Keys(violations) => {
                 for violation in violations.iter().take(MAX_KEYS_KEPT) {
@@ -167,21 +170,21 @@ impl Campaign {
         text.push_str(&format!("\n{what}\n\n{}\n", cluster.output()));
         fs::write(directory.join("story.txt"), text)?;
         copy_logs(cluster, &directory);
-        println!("{what}\n  kept in {}\n  again: {repeat}", directory.display());
+        println!("{what}\n  saved in {}\n  reproduce: {repeat}", directory.display());
         let first = what.lines().next().unwrap_or_default();
         self.summary.violations.push(format!("cluster {life}, round {index}: {first} ({repeat})"));
         Ok(())
     }
 }
 
-/// Copies what the processes have logged, and what the cluster keeps about itself.
+/// Copies the cluster's logs and metadata files to `to`.
 fn copy_logs(cluster: &LocalCluster, to: &Path) {
     let logs = cluster.data.join("logs");
     let files = fs::read_dir(logs).into_iter().flatten().flatten().map(|entry| entry.path());
     let own = ["cluster.json", "ring.json"].map(|name| cluster.data.join(name));
     for file in files.chain(own) {
         if let Some(name) = file.file_name() {
-            // What is not there, or cannot be read, is missing.
+            // Skip files that are missing or unreadable.
             let _ = fs::copy(&file, to.join(name));
         }
     }

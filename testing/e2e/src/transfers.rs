@@ -1,5 +1,5 @@
-//! Shell. Tellers that move money between two keys of one hash tag, in transactions and in scripts.
-//! Whatever happens to servers and to the ring, at no time is anything missing.
+//! Shell. A bank workload that moves money between two keys with the same hash tag, in transactions
+//! and scripts. Their sum must stay constant through all faults and ring changes.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -12,16 +12,16 @@ use crate::resp::{Answer, Client};
 
 const TELLERS: usize = 2;
 const ACCOUNTS: usize = 400;
-/// What the two keys of an account have together.
+/// The sum of an account's two keys.
 const SUM: &str = "100";
-/// Their database, so that others do not meet them.
+/// A dedicated database isolates these keys from other workloads.
 const DATABASE: &str = "SELECT 7";
 const TRANSFER: &[u8] = b"redis.call('decrby', KEYS[1], ARGV[1]) \
     redis.call('incrby', KEYS[2], ARGV[1]) \
     return redis.call('get', KEYS[1]) + redis.call('get', KEYS[2])";
 const RECONNECT_AFTER: Duration = Duration::from_millis(50);
 
-/// Tellers at work.
+/// A running bank workload.
 pub struct Transfers {
     is_over: Rc<Cell<bool>>,
     tellers: Vec<JoinHandle<anyhow::Result<u64>>>,
@@ -29,7 +29,7 @@ pub struct Transfers {
 }
 
 impl Transfers {
-    /// Starts them on the current `LocalSet`; `address` is that of the router.
+    /// Spawns the clients on the current `LocalSet`. `address` is the router's RESP address.
     #[must_use]
     pub fn start(address: &str) -> Self {
         let is_over = Rc::new(Cell::new(false));
@@ -38,7 +38,7 @@ impl Transfers {
             tokio::task::spawn_local(async move {
                 let mut done = 0;
                 while !is_over.get() {
-                    // An answer that is missing or an error says nothing: what counts is the sum.
+                    // Connection failures and error replies are ignored; only the sum matters.
                     if let Ok(mut client) = Client::connect(&address).await {
                         work(&mut client, number, &is_over, &mut done).await?;
                     }
@@ -51,10 +51,10 @@ impl Transfers {
         Self { is_over, tellers, address: address.to_owned() }
     }
 
-    /// Ends them, and deletes their keys; how many transfers were answered.
+    /// Stops the clients and deletes their keys. Returns the number of successful transfers.
     ///
     /// # Errors
-    /// Something was missing.
+    /// Fails if a client saw a wrong sum or the keys cannot be deleted.
     pub async fn stop(self) -> anyhow::Result<u64> {
         self.is_over.set(true);
         let mut done = 0;
@@ -69,7 +69,7 @@ impl Transfers {
     }
 }
 
-/// Until the connection breaks or it is over.
+/// Makes transfers until the connection breaks or the workload is stopped.
 async fn work(
     client: &mut Client,
     number: usize,
@@ -84,7 +84,7 @@ async fn work(
         let Ok(opened) = client.words(&format!("MSETNX {a} {SUM} {b} 0")).await else {
             return Ok(());
         };
-        // After an error there may be no account, and what follows would make an empty one.
+        // After an error the account may not exist, and the transfer would create an empty one.
         if !["0", "1"].contains(&&*opened) {
             continue;
         }
@@ -97,7 +97,7 @@ async fn work(
         match client.call(&words).await {
             Ok(Answer::Error(_)) => {}
             Ok(sum) => {
-                ensure!(sum.text() == SUM, "{a} and {b} have {} together", sum.text());
+                ensure!(sum.text() == SUM, "{a} and {b} sum to {}", sum.text());
                 *done += 1;
             }
             Err(_) => return Ok(()),

@@ -1,19 +1,17 @@
-//! Shell. Waiting for a condition, never for a time.
+//! Shell. Polls for a condition, so that tests need no fixed sleeps.
 
 use std::fmt::Debug;
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-/// How often a condition is looked at: seldom where it has taken long already.
+/// The shortest and longest poll interval. The interval grows with the time already spent.
 const LOOK_EVERY: [Duration; 2] = [Duration::from_millis(2), Duration::from_millis(50)];
 
-/// Looks again and again until the condition gives a result.
-///
-/// The condition answers `Ok(result)`, or `Err(what it saw)` to be asked again.
+/// Polls `condition` until it returns `Ok`, and returns that value.
 ///
 /// # Errors
-/// The condition did not come true in time; the error says what it saw last.
+/// Fails after `limit`, with the last `Err` that `condition` returned.
 pub async fn until<T, E: Debug>(
     what: &str,
     limit: Duration,
@@ -24,7 +22,7 @@ pub async fn until<T, E: Debug>(
         match condition().await {
             Ok(result) => return Ok(result),
             Err(seen) if began.elapsed() >= limit => {
-                bail!("{what}: not within {limit:?}; last seen: {seen:?}")
+                bail!("timed out after {limit:?} waiting until {what}; last seen: {seen:?}")
             }
             Err(_) => {
                 let [least, most] = LOOK_EVERY;

@@ -1,5 +1,5 @@
-//! What no client should send: each gets an error that says what to do, the connection goes on
-//! where the protocol allows it, and nobody else notices.
+//! Invalid input gets an actionable error, leaves the connection usable if the protocol allows it,
+//! and crashes no process.
 
 use anyhow::{Context, ensure};
 use e2e::cluster::{LocalCluster, Options};
@@ -9,13 +9,12 @@ use e2e::scenario;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
-/// The documented limit of a value.
+/// The documented size limits of values and keys.
 const MAX_VALUE_BYTES: usize = 16 * MIB;
-/// The documented limit of a key.
 const MAX_KEY_BYTES: usize = 65_519;
 
 #[test]
-fn bad_input_gets_clear_errors_and_harms_nobody() -> anyhow::Result<()> {
+fn bad_input_gets_clear_errors_and_crashes_nothing() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(2).apart()).await?;
         let processes = cluster.processes()?;
@@ -23,12 +22,12 @@ fn bad_input_gets_clear_errors_and_harms_nobody() -> anyhow::Result<()> {
             sizes(address).await.with_context(|| format!("sizes at {address}"))?;
         }
         http_requests(&cluster.http).await?;
-        ensure!(cluster.processes()? == processes, "a process ended");
+        ensure!(cluster.processes()? == processes, "a process exited");
         cluster.stop().await
     })
 }
 
-/// The longest key and value are taken, one byte more is refused, and the connection goes on.
+/// The largest key and value are accepted, one more byte is rejected, and the connection survives.
 async fn sizes(address: &str) -> anyhow::Result<()> {
     let mut client = Client::connect(address).await?;
     let longest = vec![b'k'; MAX_KEY_BYTES];
@@ -61,7 +60,7 @@ async fn sizes(address: &str) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether the key may be written at this address: a single server owns only a part of them.
+/// Whether `key` is served on this connection. A single shard owns only part of the keyspace.
 async fn is_owned(client: &mut Client, key: &[u8]) -> anyhow::Result<bool> {
     Ok(!client.call(&[b"EXISTS", key]).await?.text().starts_with("-MOVED"))
 }
@@ -73,10 +72,10 @@ async fn owned_key(client: &mut Client) -> anyhow::Result<Vec<u8>> {
             return Ok(key);
         }
     }
-    anyhow::bail!("it owns none of 1,000 keys")
+    anyhow::bail!("the shard owns none of 1,000 keys")
 }
 
-/// Method, path, body, expected status, and a part of the answer that names the trouble.
+/// Method, path, body, expected status, and text that the error response must contain.
 type HttpCase = (&'static str, &'static str, &'static str, u16, &'static str);
 
 async fn http_requests(address: &str) -> anyhow::Result<()> {
@@ -97,10 +96,10 @@ async fn http_requests(address: &str) -> anyhow::Result<()> {
         let headers = "content-type: application/json\r\n";
         let answer = http::request(address, method, path, headers, body.as_bytes()).await?;
         let seen = format!("{method} {path} {body}: {} {}", answer.status, answer.text());
-        ensure!(answer.status == status, "expected {status} of {seen}");
+        ensure!(answer.status == status, "expected {status} for {seen}");
         ensure!(answer.text().contains(names), "expected {names:?} in {seen}");
         let kind = answer.header("content-type").unwrap_or_default();
-        ensure!(kind.starts_with("application/problem+json"), "{kind} of {seen}");
+        ensure!(kind.starts_with("application/problem+json"), "{kind} for {seen}");
     }
     let too_large = vec![b'v'; MAX_VALUE_BYTES + 1];
     let answer = http::request(address, "PUT", "/kv/large", "", &too_large).await?;

@@ -1,4 +1,4 @@
-//! `ringkv bench` against real clusters: what it measures, checks, starts, ends and draws.
+//! Runs `ringkv bench` against real clusters: measurement, verification, cleanup and charts.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -16,12 +16,12 @@ use tokio::process::Command;
 use tokio::time::timeout;
 
 const DATA: Plan = Plan::registers(3_000, 100);
-/// A handoff of a third of the data takes a second or two.
+/// At this rate, handing off a third of the data takes one or two seconds.
 const BYTES_PER_SECOND: u64 = 100_000;
 const ENDS_WITHIN: Duration = Duration::from_secs(120);
 
 #[test]
-fn a_sweep_over_servers_is_measured_checked_and_drawn() -> anyhow::Result<()> {
+fn a_shard_sweep_is_measured_verified_and_plotted() -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
         let csv = directory.path().join("servers.csv");
@@ -30,7 +30,7 @@ fn a_sweep_over_servers_is_measured_checked_and_drawn() -> anyhow::Result<()> {
         sweep.args(["--clients=5", "--keys=500", "--durability=everysec", "--csv"]).arg(&csv);
         let output = sweep.env("TMPDIR", directory.path()).output().await?;
         ensure!(output.status.success(), "{output:?}");
-        let runs: Vec<Value> = serde_json::from_slice(&output.stdout).context("no JSON")?;
+        let runs: Vec<Value> = serde_json::from_slice(&output.stdout).context("invalid JSON")?;
         ensure!(runs.len() == 2, "{runs:?}");
         for run in &runs {
             let result = &run["result"];
@@ -43,7 +43,7 @@ fn a_sweep_over_servers_is_measured_checked_and_drawn() -> anyhow::Result<()> {
         ensure!(left == ["servers.csv"], "left over: {left:?}");
         for (name, begin) in [("chart.svg", &b"<svg"[..]), ("chart.png", b"\x89PNG")] {
             let chart = draw(&csv, name).await?;
-            ensure!(chart.starts_with(begin), "{name} begins with {:?}", chart.get(..9));
+            ensure!(chart.starts_with(begin), "{name} starts with {:?}", chart.get(..9));
         }
         Ok(())
     })
@@ -56,15 +56,15 @@ fn an_interrupted_sweep_leaves_nothing_behind() -> anyhow::Result<()> {
         let mut sweep = bench(&["--sweep=servers=2", "--seconds=600"])?;
         sweep.env("TMPDIR", directory.path()).stdout(Stdio::null()).stderr(Stdio::null());
         let mut sweep = sweep.spawn()?;
-        let id = sweep.id().context("it has ended")?;
-        let started = wait::until("servers run", ENDS_WITHIN, async || {
+        let id = sweep.id().context("the sweep has exited")?;
+        let started = wait::until("the shards are running", ENDS_WITHIN, async || {
             let clusters = names_in(directory.path()).unwrap_or_default();
             let volume = |cluster: &String| directory.path().join(cluster).join("data/kv-1/store");
             let run = clusters.iter().any(|cluster| volume(cluster).exists());
             if run { Ok(children_of(id)) } else { Err(clusters) }
         });
         let processes = started.await?;
-        ensure!(processes.len() == 1, "a cluster is one process, not {processes:?}");
+        ensure!(processes.len() == 1, "expected one process, found {processes:?}");
         send(id, Signal::INT)?;
         let status = timeout(ENDS_WITHIN, sweep.wait()).await??;
         ensure!(status.code() == Some(1), "{status:?}");
@@ -106,7 +106,7 @@ fn bench(arguments: &[&str]) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// The chart of a table, in a file of that name beside it.
+/// Plots `csv` into a sibling file called `name` and returns the file's contents.
 async fn draw(csv: &Path, name: &str) -> anyhow::Result<Vec<u8>> {
     let chart = csv.with_file_name(name);
     let plot = [OsStr::new("plot"), csv.as_ref(), "-o".as_ref(), chart.as_ref()];

@@ -1,5 +1,4 @@
-//! A scale-down that is taken back half-way: the ring comes to rest with all servers, and the first
-//! plan is not run to its end.
+//! Reverting a scale-down midway keeps all shards and abandons the original plan.
 
 use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, start_filled};
@@ -12,7 +11,7 @@ const PLAN: Plan = Plan::registers(12_000, 400);
 const SLOW_BYTES_PER_SECOND: u64 = 150_000;
 
 #[test]
-fn a_scale_down_is_taken_back_half_way() -> anyhow::Result<()> {
+fn a_scale_down_is_reverted_midway() -> anyhow::Result<()> {
     scenario(async {
         let options = Options::nodes(4).bytes_per_second(SLOW_BYTES_PER_SECOND);
         let (mut cluster, mut history) = start_filled(options, PLAN).await?;
@@ -23,7 +22,7 @@ fn a_scale_down_is_taken_back_half_way() -> anyhow::Result<()> {
         cluster.change("/add-server", json!({})).await?;
         let settled = cluster.wait_settled(4).await?;
         require_dropped(&cluster, &open.id).await?;
-        println!("    taken back at {open:?}; servers at the end: {:?}", settled.names());
+        println!("    reverted during {open:?}; final shards: {:?}", settled.names());
 
         clients.stop(&mut history).await?;
         history.require_no_errors()?;
@@ -31,7 +30,7 @@ fn a_scale_down_is_taken_back_half_way() -> anyhow::Result<()> {
     })
 }
 
-/// The handoff that was half-way did not come to its end: each server that knows it says so.
+/// Checks that every shard with a record of handoff `id` reports it as dropped or refused.
 async fn require_dropped(cluster: &LocalCluster, id: &str) -> anyhow::Result<()> {
     let mut ends = Vec::new();
     for addresses in cluster.membership().await?.servers.values() {

@@ -1,4 +1,4 @@
-//! Ordinary Redis clients work against the router and against a single server.
+//! Standard Redis clients work against the router and directly against a single shard.
 
 use std::process::Command;
 
@@ -7,7 +7,7 @@ use e2e::cluster::{LocalCluster, Options};
 use e2e::process::is_installed;
 use e2e::scenario;
 
-/// Where it is set, nothing is skipped.
+/// If this environment variable is set, a missing tool is a failure instead of a skip.
 const REQUIRED: &str = "RINGKV_REQUIRE_REDIS_TOOLS";
 /// Requests of each kind that redis-benchmark sends.
 const REQUESTS: &str = "20000";
@@ -22,7 +22,7 @@ fn redis_clients_against_the_router() -> anyhow::Result<()> {
 }
 
 #[test]
-fn redis_clients_against_a_single_server() -> anyhow::Result<()> {
+fn redis_clients_against_a_single_shard() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(1)).await?;
         every_client(&cluster.first_server().await?)?;

@@ -1,4 +1,4 @@
-//! The subcommands that look at a ring and change it: what `plan` foretells is what `scale` does.
+//! The subcommands that inspect and change the ring: `plan` predicts exactly what `scale` moves.
 
 use std::collections::BTreeMap;
 use std::process::{Command, Output};
@@ -12,7 +12,7 @@ use serde_json::Value;
 const PLAN: Plan = Plan::registers(5_000, 50);
 
 #[test]
-fn plan_foretells_what_scale_does() -> anyhow::Result<()> {
+fn plan_predicts_what_scale_moves() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, _) = start_filled(Options::nodes(2), PLAN).await?;
         let url = format!("http://{}", cluster.http);
@@ -28,7 +28,7 @@ fn plan_foretells_what_scale_does() -> anyhow::Result<()> {
         ensure!(scaled.status.success(), "{scaled:?}");
         let status = cluster.wait_settled(3).await?;
         let moved = inventory::keys_moved(&status);
-        ensure!(moved == foretold, "moved {moved:?}, foretold {foretold:?}");
+        ensure!(moved == foretold, "moved {moved:?}, predicted {foretold:?}");
 
         let shown = run(&["status", "--url", &url])?;
         let text = String::from_utf8_lossy(&shown.stdout).into_owned();

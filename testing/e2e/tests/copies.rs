@@ -1,5 +1,5 @@
-//! Servers with three copies: hosts that stay away, disks that fail, and the way from one copy and
-//! back. Kills, pauses and cuts by the hundred are in the torture.
+//! Replicated shards: unreachable hosts, failing disks, and changes of the replication factor.
+//! `ringkv-torture` covers kills, pauses and partitions in bulk.
 
 use std::fs;
 use std::io;
@@ -23,7 +23,7 @@ use stages::processes::output_of;
 const PLAN: Plan = Plan::registers(2_000, 100);
 
 #[test]
-fn no_client_notices_new_copies_stopped_leaders_or_the_way_back() -> anyhow::Result<()> {
+fn clients_see_no_errors_when_replication_changes_or_leaders_stop() -> anyhow::Result<()> {
     scenario(async {
         let alone = Options { durability: "always", ..Options::nodes(3) };
         let (mut cluster, mut history) = start_filled(alone, PLAN).await?;
@@ -39,22 +39,22 @@ fn no_client_notices_new_copies_stopped_leaders_or_the_way_back() -> anyhow::Res
         ensure!(status.servers.iter().all(|server| server.copies.is_none()), "{status:?}");
         clients.stop(&mut history).await?;
         history.require_no_errors()?;
-        ensure!(!cluster.data.join("kv-0/copies").exists(), "nothing is left of other copies");
+        ensure!(!cluster.data.join("kv-0/copies").exists(), "stale replicas remain");
         finish(&mut cluster, &mut history).await
     })
 }
 
-/// The fixture is what `ringkv local` of commit dfd6aa0 left after `SET key-N N` for N up to 300,
-/// `DEL key-300` and `EXPIREAT key-1 4102444800`.
+/// The fixture is the data directory of `ringkv local` at commit dfd6aa0 after `SET key-N N` for N
+/// up to 300, `DEL key-300` and `EXPIREAT key-1 4102444800`.
 #[test]
-fn a_cluster_of_the_first_release_gets_three_copies_and_one_again() -> anyhow::Result<()> {
+fn a_legacy_cluster_goes_to_three_replicas_and_back_to_one() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = start_from("first-release.tar.gz").await?;
         for copies in ["1", "3", "1"] {
             let said = ringkv(&cluster, &["copies", copies], 0)?;
             if copies == "3" {
                 ensure!(said.contains("kv-2: 3/3 copies"), "{said}");
-                // What is read from now on has come from the new copies.
+                // Ensures that later reads are served by the new replicas.
                 lose_disk(&cluster, "kv-0", &["kv-0"])?;
                 wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
             }
@@ -64,8 +64,8 @@ fn a_cluster_of_the_first_release_gets_three_copies_and_one_again() -> anyhow::R
     })
 }
 
-/// The fixture is what `ringkv local --copies 3` of commit 6987668 left after the same commands,
-/// without its logs and `RESERVE` files.
+/// The fixture is the data directory of `ringkv local --copies 3` at commit 6987668 after the same
+/// commands as above, without its logs and `RESERVE` files.
 #[test]
 fn replica_groups_of_the_cluster_file_move_to_their_hosts() -> anyhow::Result<()> {
     scenario(async {
@@ -128,11 +128,13 @@ fn a_host_is_deleted_once_its_replicas_have_moved_and_its_name_is_reused() -> an
 }
 
 #[test]
-fn a_shard_that_has_lost_all_replicas_starts_empty_when_that_is_accepted() -> anyhow::Result<()> {
+fn a_shard_without_replicas_restarts_empty_once_the_loss_is_accepted() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(with_copies(3)).await?;
         lose_disk(&cluster, "kv-0", &["kv-0", "kv-1", "kv-2"])?;
-        cluster.wait_status("the loss is named", SETTLED_WITHIN, |it| it.lost.len() == 1).await?;
+        cluster
+            .wait_status("data loss is reported", SETTLED_WITHIN, |it| it.lost.len() == 1)
+            .await?;
         ringkv(&cluster, &["accept-loss", "kv-0", "--yes"], 0)?;
         let is_whole = |status: &Status| status.lost.is_empty() && status.is_settled(3);
         cluster.wait_status("the shard serves again", SETTLED_WITHIN, is_whole).await?;
@@ -141,7 +143,7 @@ fn a_shard_that_has_lost_all_replicas_starts_empty_when_that_is_accepted() -> an
 }
 
 #[test]
-fn a_host_that_stays_away_is_replaced() -> anyhow::Result<()> {
+fn an_unreachable_host_is_replaced() -> anyhow::Result<()> {
     scenario(async {
         let mut options = with_copies(4);
         options.more.push("--replace-after=5".to_owned());
@@ -172,12 +174,12 @@ fn a_host_that_stays_away_is_replaced() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_disk_that_hangs_or_fails_is_a_dead_host() -> anyhow::Result<()> {
+fn a_hung_or_failed_disk_causes_a_failover() -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
         let make = |name| PoweredDisk::make(directory.path(), name);
         let (Ok(hanging), Ok(failing)) = (make("hanging")?, make("failing")?) else {
-            println!("    skipped: a disk can be mounted by root only");
+            println!("    skipped: mounting a disk requires root");
             return Ok(());
         };
         let (mut cluster, mut history) = start_on(&[hanging.path(), failing.path()]).await?;
@@ -196,23 +198,23 @@ fn a_disk_that_hangs_or_fails_is_a_dead_host() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_full_disk_on_one_host_refuses_no_write() -> anyhow::Result<()> {
+fn a_full_disk_on_one_host_fails_no_write() -> anyhow::Result<()> {
     scenario(async {
         let directory = tempfile::tempdir()?;
         let Some(disk) = Disk::mount(directory.path(), "1G") else {
-            println!("    skipped: a small disk can be mounted by root only");
+            println!("    skipped: mounting a disk requires root");
             return Ok(());
         };
         let (mut cluster, mut history) = start_on(&[directory.path()]).await?;
-        // Large values soon use up what journals have taken in advance.
+        // Large values quickly exhaust the space that the WALs have preallocated.
         let clients = Clients::start(Plan { value_bytes: 4_000, ..PLAN }, &cluster.resp, &history);
         disk.leave(20 << 20)?;
         wait_for_other_leader(&cluster, "kv-0", "kv-0").await?;
         wait_for_reason(&cluster, "the copy of kv-0 on kv-0 is not well: its disk is full").await?;
-        // Each copy there gives up its reserve, and loses that as well.
+        // Each replica on the host releases its reserve. Consume that space too.
         let filler = fs::File::create(directory.path().join("filler"))?;
-        wait::until("no copy there can write", SETTLED_WITHIN, async || {
-            io::copy(&mut io::repeat(0), &mut &filler).expect_err("the disk has an end");
+        wait::until("no replica on kv-0 can write", SETTLED_WITHIN, async || {
+            io::copy(&mut io::repeat(0), &mut &filler).expect_err("the disk must fill up");
             let status = cluster.status().await?;
             ensure!(status.servers.iter().flat_map(|it| &it.copies).all(|it| it.complete == 2));
             Ok(())
@@ -227,9 +229,9 @@ fn a_full_disk_on_one_host_refuses_no_write() -> anyhow::Result<()> {
     })
 }
 
-/// It keeps its vote, and its data until all files have arrived.
+/// The lagging replica keeps its vote, and keeps its data until the whole snapshot has arrived.
 #[test]
-fn a_copy_that_has_missed_more_than_the_log_holds_gets_files() -> anyhow::Result<()> {
+fn a_replica_that_lags_beyond_the_log_gets_a_snapshot() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
         let servers = ["kv-0", "kv-1", "kv-2"];
@@ -243,7 +245,7 @@ fn a_copy_that_has_missed_more_than_the_log_holds_gets_files() -> anyhow::Result
         }
         client.require("DEL large", "1").await?;
         away.iter().try_for_each(|id| send(*id, Signal::CONT))?;
-        wait::until("a copy is filled a second time", SETTLED_WITHIN, async || {
+        wait::until("a replica gets a second snapshot", SETTLED_WITHIN, async || {
             let logs = fs::read_dir(cluster.data.join("logs"))?.flatten();
             let mut logs = logs.filter_map(|log| fs::read_to_string(log.path()).ok());
             ensure!(logs.any(|log| log.matches("with the files of the leader").count() > 1));
@@ -256,9 +258,9 @@ fn a_copy_that_has_missed_more_than_the_log_holds_gets_files() -> anyhow::Result
     })
 }
 
-/// Two of three disks are lost at once: the server waits, until somebody says that it is to go on.
+/// After two of three disks are lost at once, the shard waits for a user to accept the loss.
 #[test]
-fn the_last_copy_goes_on_when_that_is_accepted() -> anyhow::Result<()> {
+fn the_last_replica_continues_once_the_loss_is_accepted() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(Options::nodes(3), PLAN).await?;
         ringkv(&cluster, &["copies", "3"], 0)?;
@@ -274,7 +276,7 @@ fn the_last_copy_goes_on_when_that_is_accepted() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_copy_of_another_cluster_is_refused_and_the_others_go_on() -> anyhow::Result<()> {
+fn a_replica_of_another_cluster_is_rejected_and_the_others_continue() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
         cluster.stop().await?;
@@ -293,7 +295,7 @@ fn a_copy_of_another_cluster_is_refused_and_the_others_go_on() -> anyhow::Result
 }
 
 #[test]
-fn a_start_without_the_disks_gives_nothing_up() -> anyhow::Result<()> {
+fn starting_without_the_volumes_discards_no_data() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(with_copies(3), PLAN).await?;
         cluster.stop().await?;
@@ -314,7 +316,7 @@ fn a_start_without_the_disks_gives_nothing_up() -> anyhow::Result<()> {
 }
 
 #[test]
-fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
+fn three_replicas_require_three_shards() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::prepare(with_copies(2))?;
         cluster.launch()?;
@@ -324,16 +326,15 @@ fn two_servers_cannot_have_three_copies() -> anyhow::Result<()> {
     })
 }
 
-/// The machine was started anew since the copies have run: what most of them had confirmed may be
-/// on one disk only.
+/// After a power loss, a write that a quorum acknowledged may survive on only one disk.
 #[test]
-fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
+fn the_longest_log_wins_after_a_power_loss() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(with_copies(3)).await?;
         cluster.stop().await?;
         let stores = ["kv-0/store", "kv-1/copies/kv-0/store", "kv-2/copies/kv-0/store"];
         let [whole, cut @ ..] = stores.map(|store| cluster.data.join(store));
-        ensure!(!whole.join("UNSYNCED").exists(), "all is synced after an orderly end");
+        ensure!(!whole.join("UNSYNCED").exists(), "unsynced data after a clean shutdown");
         for store in &cut {
             output_of(Command::new("cp").arg("-a").arg(store).arg(store.with_extension("synced")))?;
         }
@@ -349,7 +350,7 @@ fn the_longest_log_counts_after_a_power_cut() -> anyhow::Result<()> {
             fs::rename(store.with_extension("synced").join("engine"), store.join("engine"))?;
             fs::write(store.join("UNSYNCED"), "another start")?;
         }
-        // The two would be a majority while the third one cannot start.
+        // The two truncated replicas would form a quorum while the third cannot start.
         let lock = fs::File::open(cluster.data.join("kv-0/LOCK"))?;
         lock.lock()?;
         cluster.launch()?;
@@ -365,7 +366,7 @@ fn with_copies(nodes: u16) -> Options {
     Options { more: vec!["--copies=3".to_owned()], ..Options::nodes(nodes) }
 }
 
-/// Three shards on the data directory that an earlier release left.
+/// Starts three shards on a data directory written by an earlier release.
 async fn start_from(fixture: &str) -> anyhow::Result<LocalCluster> {
     let mut cluster = LocalCluster::prepare(Options::nodes(3))?;
     fs::create_dir(&cluster.data)?;
@@ -386,7 +387,7 @@ async fn require_keys_of_fixture(cluster: &LocalCluster) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Three hosts, of which the first ones have these disks.
+/// Starts and fills a cluster of three hosts. The first hosts store their data on `disks`.
 async fn start_on(disks: &[&Path]) -> anyhow::Result<(LocalCluster, History)> {
     let mut cluster = LocalCluster::prepare(Options { durability: "always", ..with_copies(3) })?;
     fs::create_dir(&cluster.data)?;
@@ -404,7 +405,7 @@ fn process(cluster: &LocalCluster, server: &str, host: &str) -> anyhow::Result<u
     cluster.process_of(&Party::Server(copy_name(server, host)))
 }
 
-/// The copies of a server on these hosts die at once, and come back with nothing.
+/// Kills a shard's replicas on `hosts` simultaneously and deletes their data.
 fn lose_disk(cluster: &LocalCluster, server: &str, hosts: &[&str]) -> anyhow::Result<()> {
     for host in hosts {
         freeze(process(cluster, server, host)?)?;
@@ -414,7 +415,7 @@ fn lose_disk(cluster: &LocalCluster, server: &str, hosts: &[&str]) -> anyhow::Re
     hosts.iter().try_for_each(|host| send(process(cluster, server, host)?, Signal::KILL))
 }
 
-/// What a subcommand prints that ends with this code.
+/// Runs a subcommand, checks its exit code, and returns its stdout followed by its stderr.
 fn ringkv(cluster: &LocalCluster, words: &[&str], code: i32) -> anyhow::Result<String> {
     let (limit, url) =
         (SETTLED_WITHIN.as_secs().to_string(), format!("--url=http://{}", cluster.http));
@@ -431,7 +432,7 @@ async fn wait_for(
     let is_so = |status: &Status| {
         status.servers.iter().any(|it| it.name == server && it.copies.as_ref().is_some_and(&is_so))
     };
-    cluster.wait_status(&format!("the copies of {server}"), SETTLED_WITHIN, is_so).await.map(drop)
+    cluster.wait_status(&format!("the replicas of {server}"), SETTLED_WITHIN, is_so).await.map(drop)
 }
 
 async fn wait_for_other_leader(
@@ -455,7 +456,7 @@ async fn wait_for_output(cluster: &LocalCluster, text: &str) -> anyhow::Result<(
     .await
 }
 
-/// More answers than clients could get while a server has none.
+/// Waits for more replies than the clients could get while any shard is unavailable.
 async fn wait_for_work(clients: &Clients) -> anyhow::Result<()> {
     let enough = clients.operations() + 1_000;
     wait::until("clients are served", SETTLED_WITHIN, async || {

@@ -1,6 +1,5 @@
-//! kill -9 in the middle of a handoff: of the source, the target, the router, the supervisor, and
-//! of the one process that is all of them.
-//! Nothing that was acknowledged is lost, and the change is finished after the restart.
+//! `kill -9` during a handoff: of the source, the target, the router, the supervisor, or a
+//! single-process cluster. No acknowledged write is lost, and the rebalance then completes.
 
 use e2e::clients::{Clients, Plan, finish, start_filled};
 use e2e::cluster::Options;
@@ -11,7 +10,7 @@ use e2e::status::Handoff;
 use serde_json::json;
 
 const PLAN: Plan = Plan::registers(12_000, 400);
-/// A source then needs some seconds for what it has to give.
+/// At this rate, a source needs several seconds to send its data.
 const SLOW_BYTES_PER_SECOND: u64 = 200_000;
 const FAST_BYTES_PER_SECOND: u64 = 1_000_000_000;
 

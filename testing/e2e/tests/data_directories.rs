@@ -1,5 +1,5 @@
-//! A start on something that is not this cluster's: refused with the remedy in the message, and
-//! nothing is lost.
+//! Starting on a data directory that is in use, or that belongs to another shard or cluster, fails
+//! with an actionable message and loses no data.
 
 use std::fs;
 use std::path::Path;
@@ -13,7 +13,7 @@ use e2e::{scenario, wait};
 const PLAN: Plan = Plan::registers(500, 32);
 
 #[test]
-fn a_directory_in_use_is_named() -> anyhow::Result<()> {
+fn a_directory_in_use_is_reported() -> anyhow::Result<()> {
     scenario(async {
         let mut first = LocalCluster::start(Options::nodes(1)).await?;
         let mut second = LocalCluster::prepare(Options::nodes(1))?;
@@ -28,7 +28,7 @@ fn a_directory_in_use_is_named() -> anyhow::Result<()> {
 }
 
 #[test]
-fn volumes_of_another_server_or_cluster_are_refused() -> anyhow::Result<()> {
+fn volumes_of_another_shard_or_cluster_are_rejected() -> anyhow::Result<()> {
     scenario(async {
         let (mut ours, mut history) = start_filled(Options::nodes(2), PLAN).await?;
         let mut theirs = LocalCluster::start(Options::nodes(2)).await?;
@@ -49,11 +49,11 @@ fn volumes_of_another_server_or_cluster_are_refused() -> anyhow::Result<()> {
     })
 }
 
-/// The start fails, or the server stays out of service; the output names what is wrong.
+/// Starts the cluster and checks that it reports a foreign volume in a line that contains `word`.
 async fn require_refusal(cluster: &mut LocalCluster, word: &str) -> anyhow::Result<()> {
     let already = cluster.output().len();
     cluster.launch()?;
-    let refusal = wait::until("the refusal", Duration::from_secs(30), async || {
+    let refusal = wait::until("the volume is rejected", Duration::from_secs(30), async || {
         let output = cluster.output();
         let new = output.get(already..).unwrap_or_default();
         let refusal = new.lines().find(|line| line.contains("belongs to"));

@@ -1,5 +1,5 @@
-//! A volume that is gone: what it held is named and refused, never silently empty, until a person
-//! accepts the loss; everything else goes on.
+//! The keys of a lost volume return errors instead of appearing empty, until a user accepts the
+//! loss. All other keys stay available.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -18,7 +18,7 @@ const LOSER: &str = "kv-1";
 const NOTICED_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
-fn a_lost_volume_is_named_and_waits_for_a_person() -> anyhow::Result<()> {
+fn a_lost_volume_is_reported_until_the_loss_is_accepted() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, _) = start_filled(Options::nodes(3), PLAN).await?;
         let document = cluster.membership().await?.document;
@@ -28,7 +28,7 @@ fn a_lost_volume_is_named_and_waits_for_a_person() -> anyhow::Result<()> {
         cluster.launch()?;
 
         let status = cluster
-            .wait_status("the loss is named", NOTICED_WITHIN, |status| !status.lost.is_empty())
+            .wait_status("the loss is reported", NOTICED_WITHIN, |status| !status.lost.is_empty())
             .await?;
         let [lost] = status.lost.as_slice() else { anyhow::bail!("{:?}", status.lost) };
         let member = document.member(LOSER).context("not a member")?;

@@ -1,5 +1,5 @@
-//! A full disk: writes that grow the data are refused with the remedy. Reads, deletions and changes
-//! of expiry go on, deletions make space for new writes, and nothing that was acknowledged is lost.
+//! On a full disk, writes that grow the data fail with an actionable error. Reads, deletions and
+//! TTL changes still work, deletions free space, and no acknowledged write is lost.
 
 use std::time::Duration;
 
@@ -13,12 +13,12 @@ use e2e::wait::until;
 use serde_json::json;
 
 const VALUE_BYTES: usize = 64 * 1024;
-/// More than fits.
+/// More writes than fit on the disk.
 const MAX_WRITES: u32 = 16_000;
-/// How long the space of deleted keys may take to be free.
+/// Timeout for reclaiming the space of deleted keys.
 const RECLAIMED_WITHIN: Duration = Duration::from_secs(120);
 
-/// Runs a test with a server that has a small disk of its own.
+/// Runs `test` against a single shard on a small, dedicated disk.
 fn on_a_small_disk(
     test: impl AsyncFnOnce(&Disk, &mut LocalCluster, Client) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
@@ -27,7 +27,7 @@ fn on_a_small_disk(
         let server = directory.path().join("kv-0");
         std::fs::create_dir(&server)?;
         let Some(disk) = Disk::mount(&server, "256M") else {
-            println!("    skipped: a small disk can be mounted by root only");
+            println!("    skipped: mounting a disk requires root");
             return Ok(());
         };
         let options = Options { durability: "always", ..Options::nodes(1) };
@@ -42,7 +42,7 @@ fn on_a_small_disk(
 }
 
 async fn wait_for_writes(cluster: &LocalCluster, within: Duration) -> anyhow::Result<()> {
-    until("writes are taken again", within, async || {
+    until("writes are accepted again", within, async || {
         let answer = cluster.client().await?.call(&[b"SET", b"new", &value(0)]).await?;
         ensure!(answer.text() == "OK", "{answer:?}");
         Ok(())
@@ -100,7 +100,7 @@ fn deletions_make_space_for_new_writes() -> anyhow::Result<()> {
 }
 
 #[test]
-fn keys_are_deleted_where_others_have_filled_the_disk() -> anyhow::Result<()> {
+fn keys_can_be_deleted_when_other_programs_have_filled_the_disk() -> anyhow::Result<()> {
     on_a_small_disk(async |disk, cluster, mut client| {
         for number in 0..300 {
             let written = client.call(&[b"SET", &key(number), &value(number)]).await?;
@@ -134,7 +134,7 @@ fn keys_move_away_from_a_full_disk() -> anyhow::Result<()> {
     })
 }
 
-/// Writes until it is refused; how many were acknowledged, and the refusal.
+/// Writes until a write fails. Returns the number of acknowledged writes and the error.
 async fn fill(client: &mut Client) -> anyhow::Result<(u32, String)> {
     for number in 0..MAX_WRITES {
         let answer = client.call(&[b"SET", &key(number), &value(number)]).await?.text();
@@ -160,7 +160,7 @@ fn key(number: u32) -> Vec<u8> {
     format!("fill:{number}").into_bytes()
 }
 
-/// Bytes that differ from write to write and do not compress to nothing.
+/// An incompressible value that is unique to `number`.
 fn value(number: u32) -> Vec<u8> {
     Random::new(number.into()).bytes(VALUE_BYTES)
 }

@@ -1,4 +1,4 @@
-//! A log that cannot be written, such as on a full disk, is no reason to end.
+//! A process keeps running if it cannot write its log output, for example on a full disk.
 
 use std::fs::OpenOptions;
 use std::process::Stdio;
@@ -11,30 +11,30 @@ use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
-/// As of sysexits.h: something that the program needs is not available.
+/// `EX_UNAVAILABLE` from sysexits.h.
 const UNAVAILABLE: i32 = 69;
 
 #[test]
-fn a_router_whose_log_cannot_be_written_serves() -> anyhow::Result<()> {
+fn a_router_keeps_serving_when_its_log_is_unwritable() -> anyhow::Result<()> {
     scenario(async {
         let (resp, http) = (free_address()?, free_address()?);
         let mut router = start(&resp, &http)?;
-        let healthy = wait::until("the router answers", ANSWERS_WITHIN, || {
+        let healthy = wait::until("the router responds", ANSWERS_WITHIN, || {
             http::request(&http, "GET", "/healthz", "", b"")
         });
         let answer = tokio::select! {
             answer = healthy => answer?,
-            status = router.wait() => anyhow::bail!("the router ended: {status:?}"),
+            status = router.wait() => anyhow::bail!("the router exited: {status:?}"),
         };
         ensure!(answer.status == 200, "{}", answer.text());
 
         let status = timeout(ANSWERS_WITHIN, start(&resp, &http)?.wait()).await??;
-        ensure!(status.code() == Some(UNAVAILABLE), "{status} does not say what is missing");
+        ensure!(status.code() == Some(UNAVAILABLE), "expected EX_UNAVAILABLE, got {status}");
         Ok(())
     })
 }
 
-/// A router without a coordinator, whose log is as good as on a full disk.
+/// Starts a router that has no coordinator and logs to `/dev/full`.
 fn start(resp: &str, http: &str) -> anyhow::Result<Child> {
     let full = OpenOptions::new().write(true).open("/dev/full")?;
     let mut router = Command::new(binary()?);

@@ -1,4 +1,4 @@
-//! Keys of one hash tag live together, whatever happens to the ring.
+//! Keys with the same hash tag stay on the same shard through every ring change.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -10,12 +10,12 @@ use e2e::scenario;
 use e2e::transfers::Transfers;
 use serde_json::json;
 
-/// Of the test of clusters of the first release; the keys are those of each client.
+/// The load during the migration to hash tags. `KEYS` is per client.
 const CLIENTS: u32 = 4;
 const KEYS: u32 = 250;
 
 #[test]
-fn transfers_between_keys_of_one_tag_are_whole_while_servers_come_and_go() -> anyhow::Result<()> {
+fn transfers_within_a_hash_tag_are_atomic_while_rescaling() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(3).bytes_per_second(100_000)).await?;
         let transfers = Transfers::start(&cluster.resp);
@@ -34,7 +34,7 @@ fn transfers_between_keys_of_one_tag_are_whole_while_servers_come_and_go() -> an
 }
 
 #[test]
-fn a_cluster_of_the_first_release_gets_hash_tags_under_load() -> anyhow::Result<()> {
+fn a_legacy_cluster_gets_hash_tags_under_load() -> anyhow::Result<()> {
     scenario(async {
         let mut options = Options::nodes(3);
         options.more.push("--without-hash-tags".to_owned());
@@ -49,7 +49,7 @@ fn a_cluster_of_the_first_release_gets_hash_tags_under_load() -> anyhow::Result<
         });
         let clients: Vec<_> = clients.collect();
         cluster.change("/hash-tags", json!({})).await?;
-        let what = "hash tags count";
+        let what = "hash tags are enabled";
         cluster.wait_status(what, SETTLED_WITHIN, |status| status.hash_tags >= 1.0).await?;
         cluster.wait_settled(3).await?;
         is_over.set(true);
@@ -72,7 +72,7 @@ fn a_cluster_of_the_first_release_gets_hash_tags_under_load() -> anyhow::Result<
     })
 }
 
-/// Increments keys that nobody else knows, each by one, and counts along.
+/// Increments keys that no other client uses and checks every reply. Returns the number of calls.
 async fn count_each_key_alone(
     address: String,
     number: u32,

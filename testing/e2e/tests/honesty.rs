@@ -1,5 +1,4 @@
-//! The tests themselves: a write that is lost behind the clients' backs, and a key on a disk where
-//! it does not belong, are noticed.
+//! Tests the harness itself: it must detect a lost write and a missing or unexpected key.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use e2e::{inventory, scenario};
 const PLAN: Plan = Plan::registers(300, 32);
 
 #[test]
-fn sabotage_is_noticed() -> anyhow::Result<()> {
+fn the_harness_detects_tampering() -> anyhow::Result<()> {
     scenario(async {
         let (mut cluster, mut history) = start_filled(Options::nodes(2), PLAN).await?;
         let names: Vec<String> = register_names(PLAN.keys).collect();
@@ -28,12 +27,12 @@ fn sabotage_is_noticed() -> anyhow::Result<()> {
 
         let mut keys: BTreeSet<String> = names.iter().cloned().collect();
         let missing = inventory::require_placement_now(&cluster, keys.clone()).await;
-        ensure!(missing.is_err(), "a missing key is not noticed");
+        ensure!(missing.is_err(), "a missing key was not detected");
         keys.remove(&names[7]);
         inventory::require_placement_now(&cluster, keys.clone()).await?;
         keys.remove(&names[8]);
         let extra = inventory::require_placement_now(&cluster, keys).await;
-        ensure!(extra.is_err(), "a key that should not be there is not noticed");
+        ensure!(extra.is_err(), "an unexpected key was not detected");
         cluster.stop().await
     })
 }

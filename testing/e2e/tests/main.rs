@@ -1,4 +1,4 @@
-//! End-to-end tests: real processes of the release binary, one module a scenario.
+//! End-to-end tests against real `ringkv` processes, with one module per scenario.
 
 mod bad_input;
 mod bench;

@@ -1,5 +1,5 @@
-//! A router that stood still while a server left: what its clients sent meanwhile is answered, and
-//! nothing is in doubt.
+//! A router is paused while a shard leaves. Requests sent during the pause succeed afterwards, and
+//! none has an unknown outcome.
 
 use std::time::Duration;
 
@@ -11,13 +11,13 @@ use e2e::resp::{Client, frame};
 use e2e::{http, scenario, wait};
 use serde_json::json;
 
-/// Enough that every server owns some.
+/// Enough keys for every shard to own some.
 const KEYS: usize = 100;
-/// A server waits for its routers before it goes.
+/// A leaving shard waits for its routers before it exits.
 const GONE_WITHIN: Duration = Duration::from_secs(60);
 
 #[test]
-fn nothing_is_in_doubt_after_a_pause_in_which_a_server_left() -> anyhow::Result<()> {
+fn no_outcome_is_unknown_after_a_shard_left_during_a_pause() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(3).apart()).await?;
         let mut client = cluster.client().await?;
@@ -26,12 +26,12 @@ fn nothing_is_in_doubt_after_a_pause_in_which_a_server_left() -> anyhow::Result<
 
         let router = cluster.process_of(&Party::Router)?;
         freeze(router)?;
-        // Before the server says that it goes: the router looks at what came first, first.
+        // Sent before the shard announces its exit, because the router handles events in order.
         append_all(&mut client).await?;
         let body = json!({ "name": "kv-2" });
         let removed = http::post(&cluster.coordinator, "/remove-server", &body).await?;
         ensure!(removed.status == 202, "{}: {}", removed.status, removed.text());
-        wait::until("kv-2 has gone", GONE_WITHIN, async || {
+        wait::until("kv-2 has exited", GONE_WITHIN, async || {
             let running = cluster.running_servers()?;
             ensure!(running.len() == 2, "{running:?}");
             Ok(())

@@ -1,5 +1,5 @@
-//! Clients that are many, or that write as fast as they can onto what moves: the handoffs end all
-//! the same, because the servers slow the writers, and the writers see no error.
+//! Behaviour under many connections and under unthrottled writes. Handoffs still complete, because
+//! shards apply backpressure, and writers see no errors.
 
 use std::cell::Cell;
 use std::process::Stdio;
@@ -14,16 +14,16 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::process::{Child, Command};
 
-/// Keys that the writers share, bytes of a value, and writes that are sent at once.
+/// The writers' keyspace, value size and pipeline depth.
 const KEYS: u32 = 20_000;
 const VALUE_BYTES: usize = 500;
 const PIPELINE: usize = 256;
-/// Clients at a time; more than the files that a process usually begins with.
+/// Concurrent connections; more than the usual soft limit on open files.
 const CLIENTS: usize = 1_300;
 const ANSWERS_WITHIN: Duration = Duration::from_secs(30);
 
 #[test]
-fn many_clients_are_served_where_a_process_begins_with_few_files() -> anyhow::Result<()> {
+fn many_clients_are_served_despite_a_low_soft_file_limit() -> anyhow::Result<()> {
     scenario(async {
         for kind in ["router", "node"] {
             let process = Process::start(kind, "-Sn 1024").await?;
@@ -36,20 +36,20 @@ fn many_clients_are_served_where_a_process_begins_with_few_files() -> anyhow::Re
 }
 
 #[test]
-fn clients_leave_room_for_health_where_few_files_are_allowed() -> anyhow::Result<()> {
+fn health_checks_work_when_clients_reach_a_low_hard_file_limit() -> anyhow::Result<()> {
     scenario(async {
         for kind in ["router", "node"] {
             let process = Process::start(kind, "-n 1024").await?;
             let (clients, refusal) = process.connect(CLIENTS).await?;
             ensure!(refusal == "-ERR max number of clients reached", "{refusal}");
-            ensure!(clients.len() == 512, "a {kind} took {} clients", clients.len());
+            ensure!(clients.len() == 512, "a {kind} accepted {} clients", clients.len());
             ensure!(process.is_healthy().await?, "a {kind} with too many clients");
         }
         Ok(())
     })
 }
 
-/// A router or a server that knows nobody else.
+/// A standalone router or shard without a coordinator.
 struct Process {
     resp: String,
     http: String,
@@ -58,10 +58,10 @@ struct Process {
 }
 
 impl Process {
-    /// With a limit of open files, as options of `ulimit`.
+    /// Starts the process under an open file limit, given as options of `ulimit`.
     async fn start(kind: &str, limit: &str) -> anyhow::Result<Self> {
         let (resp, http, peer) = (free_address()?, free_address()?, free_address()?);
-        // The clients are files of this process.
+        // The test process needs a file descriptor for each client too.
         shell::open_files::raise();
         let data = TempDir::new()?;
         let mut command = Command::new("sh");
@@ -74,11 +74,11 @@ impl Process {
         }
         let child = command.stdin(Stdio::null()).kill_on_drop(true).spawn()?;
         let process = Self { resp, http, _child: child, _data: data };
-        wait::until("it answers", ANSWERS_WITHIN, || process.is_healthy()).await?;
+        wait::until("the process responds", ANSWERS_WITHIN, || process.is_healthy()).await?;
         Ok(process)
     }
 
-    /// So many clients, or as many as it takes, and what the next one is told.
+    /// Connects up to `most` clients. Also returns the error of the first rejected client, if any.
     async fn connect(&self, most: usize) -> anyhow::Result<(Vec<Client>, String)> {
         let mut clients = Vec::with_capacity(most);
         while clients.len() < most {
@@ -99,7 +99,7 @@ impl Process {
 }
 
 #[test]
-fn handoffs_end_however_fast_clients_write() -> anyhow::Result<()> {
+fn handoffs_complete_under_unthrottled_writes() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(2)).await?;
         let (began, is_over) = (Instant::now(), Cell::new(false));
@@ -115,12 +115,12 @@ fn handoffs_end_however_fast_clients_write() -> anyhow::Result<()> {
         let (_, one, two, three, four) =
             tokio::try_join!(change, press(1), press(2), press(3), press(4))?;
         let (took, writes) = (began.elapsed(), one + two + three + four);
-        println!("    2 -> 4 -> 3 servers in {took:.1?}, with {writes} writes meanwhile");
+        println!("    2 -> 4 -> 3 shards in {took:.1?}, with {writes} writes meanwhile");
         cluster.stop().await
     })
 }
 
-/// Writes as fast as the cluster takes it; how many writes were acknowledged.
+/// Writes as fast as the cluster allows. Returns the number of acknowledged writes.
 async fn press(address: &str, seed: u64, is_over: &Cell<bool>) -> anyhow::Result<usize> {
     let mut client = Client::connect(address).await?;
     let (mut random, value, mut acknowledged) = (Random::new(seed), [b'.'; VALUE_BYTES], 0);

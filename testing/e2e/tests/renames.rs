@@ -1,4 +1,4 @@
-//! RENAME is atomic between any two servers, whoever competes for its keys and whoever dies.
+//! RENAME is atomic across shards, even with concurrent writers and process crashes.
 
 use std::collections::BTreeSet;
 
@@ -11,14 +11,14 @@ use e2e::resp::Client;
 use e2e::{inventory, scenario, wait};
 use serde_json::json;
 
-/// Enough for every pair of three servers.
+/// Enough keys to cover every pair of three shards.
 const NAMES: usize = 50;
-/// The most bytes of a value.
+/// The maximum value size in bytes.
 const LONGEST: usize = 16 << 20;
 const INCREMENTS: u64 = 3_000;
 
 #[test]
-fn a_value_goes_to_its_new_name_whole() -> anyhow::Result<()> {
+fn a_rename_preserves_the_value_and_its_ttl() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(3)).await?;
         let mut client = cluster.client().await?;
@@ -78,14 +78,14 @@ fn every_increment_counts_once_while_its_counter_is_renamed() -> anyhow::Result<
 }
 
 #[test]
-fn commands_on_several_keys_are_linearizable_through_kills_and_rescaling() -> anyhow::Result<()> {
+fn multi_key_commands_are_linearizable_through_kills_and_rescaling() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(3).apart()).await?;
         let clients = GroupClients::start(&cluster.resp, 1);
         let work = async || {
             let enough = clients.n_answered() + 300;
             let is_enough = async || (clients.n_answered() >= enough).then_some(()).ok_or("no");
-            wait::until("the clients get answers", SETTLED_WITHIN, is_enough).await
+            wait::until("the clients get replies", SETTLED_WITHIN, is_enough).await
         };
         for victim in [Party::Router, Party::Server("kv-1".into())] {
             work().await?;
@@ -96,13 +96,13 @@ fn commands_on_several_keys_are_linearizable_through_kills_and_rescaling() -> an
         cluster.wait_settled(2).await?;
         work().await?;
         clients.stop().await?;
-        // No record of a rename stays behind.
+        // No rename record may be left behind.
         inventory::require_exact_placement(&cluster, BTreeSet::new()).await?;
         cluster.stop().await
     })
 }
 
-/// Takes what has been counted, under another name.
+/// Renames the counter, then deletes it and returns its value, or 0 if it did not exist.
 async fn take(client: &mut Client, n: usize) -> anyhow::Result<u64> {
     let renamed = client.words(&format!("RENAME counter {n}:taken")).await?;
     let is_refused = renamed == "-ERR no such key";

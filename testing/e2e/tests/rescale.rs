@@ -1,5 +1,5 @@
-//! The promise itself: the cluster grows and shrinks while clients write and read, and no client
-//! sees an error, a lost write or a stale read.
+//! The cluster grows and shrinks under load, and no client sees an error, a lost write or a stale
+//! read.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -12,12 +12,12 @@ use e2e::{http, inventory, scenario, wait};
 use serde_json::{Value, json};
 
 const PLAN: Plan = Plan { clients: 8, ..Plan::registers(200_000, 100) };
-/// No write waits for longer, in seconds. The goal is 20 ms at the 99th percentile and 50 ms at the
-/// most, on a machine that has nothing else to do; what there was is printed.
+/// The longest tolerated write pause, in seconds. On an idle machine the goal is 20 ms at the 99th
+/// percentile and 50 ms at most. The test prints the measured pauses.
 const MAX_PAUSE: f64 = 0.5;
-/// The longest time from the freeze of a handoff to its decision, at the source.
+/// The longest time between freezing and deciding a handoff, measured at the source.
 const PAUSE_METRIC: &str = "ringkv_handoff_pause_quantile_seconds{quantile=\"1\"}";
-/// How often the servers are asked for it.
+/// Interval between scrapes of that metric.
 const ASK_EVERY: Duration = Duration::from_millis(100);
 
 #[test]
@@ -27,7 +27,7 @@ fn rescaling_under_load_loses_nothing() -> anyhow::Result<()> {
         let clients = Clients::start(PLAN, &cluster.resp, &history);
         change(&cluster, "/add-server", json!({ "count": 2 }), 5).await?;
         let moved = change(&cluster, "/remove-server", json!({ "name": "kv-1" }), 4).await?;
-        // The scheme that ringkv replaces gave all keys of a leaver to one neighbour.
+        // The keys of a leaving shard must spread over all other shards, not go to one neighbour.
         let (left, most) = (moved.values().sum::<u64>(), moved.values().max().copied());
         ensure!(moved.len() == 4 && most.is_some_and(|most| most * 2 < left), "{moved:?}");
         change(&cluster, "/add-server", json!({ "count": 3 }), 7).await?;
@@ -36,13 +36,13 @@ fn rescaling_under_load_loses_nothing() -> anyhow::Result<()> {
         history.require_no_errors()?;
         let pause = cluster.status().await?.router.write_pause;
         println!("    writes waited at the router: {pause:?}");
-        ensure!(pause.count > 0, "no write met a change");
+        ensure!(pause.count > 0, "no write overlapped a handoff");
         finish(&mut cluster, &mut history).await
     })
 }
 
-/// Makes one change, waits for its end, and compares what moved with what had to move; how many
-/// keys that were, by old and new owner.
+/// Runs one rebalance to completion and checks that it moved exactly the keys that changed owner.
+/// Returns the number of keys moved, by source and target.
 async fn change(
     cluster: &LocalCluster,
     path: &str,
@@ -53,14 +53,14 @@ async fn change(
     let servers_before = &before.servers;
     println!("    {path} {body}");
     cluster.change(path, body).await?;
-    // A full SCAN while ranges move finds every key that is there all the time.
+    // A full SCAN during a rebalance must find every key that exists throughout.
     let found = inventory::scan(&cluster.resp).await?;
     ensure!(found.len() == PLAN.keys as usize, "SCAN found {} keys", found.len());
     let longest = &Cell::new(0.0_f64);
-    let status = wait::until("it settles", SETTLED_WITHIN, async || {
+    let status = wait::until("the cluster settles", SETTLED_WITHIN, async || {
         tokio::time::sleep(ASK_EVERY).await;
         for server in servers_before.values() {
-            // One that has left has taken along what it measured after the last look.
+            // If the shard has exited, whatever it measured since the last scrape is lost.
             if let Ok(metrics) = http::request(&server.http, "GET", "/metrics", "", b"").await {
                 let text = metrics.text();
                 let pause = text.lines().find_map(|line| line.strip_prefix(PAUSE_METRIC));
@@ -80,7 +80,7 @@ async fn change(
     let moved = inventory::keys_moved(&status);
     ensure!(moved == expected, "moved {moved:?}, expected {expected:?}");
     let keys: u64 = moved.values().sum();
-    println!("        {took:.1?}: {keys} keys moved, as many as had to; writes waited {pause} s");
-    ensure!(pause <= MAX_PAUSE, "writes waited for {pause} s; at most {MAX_PAUSE} s are fair");
+    println!("        {took:.1?}: {keys} keys moved, the minimum; writes waited {pause} s");
+    ensure!(pause <= MAX_PAUSE, "writes waited for {pause} s; the limit is {MAX_PAUSE} s");
     Ok(moved)
 }

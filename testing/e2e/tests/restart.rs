@@ -1,5 +1,5 @@
-//! The same directory gives the same servers and the same data, after Ctrl-C and after
-//! kill -9 of everything, with either durability, in one process and in several.
+//! A restart after Ctrl-C or `kill -9` restores the same shards and data, in both durability modes
+//! and with one or several processes.
 
 use anyhow::ensure;
 use e2e::clients::{Clients, Plan, finish, read_all, start_filled};
@@ -9,12 +9,12 @@ use e2e::scenario;
 const PLAN: Plan = Plan::registers(5_000, 100);
 
 #[test]
-fn the_same_directory_gives_the_same_cluster_always() -> anyhow::Result<()> {
+fn a_restart_restores_the_cluster_always() -> anyhow::Result<()> {
     scenario(restart(Options { durability: "always", ..Options::nodes(3) }))
 }
 
 #[test]
-fn the_same_directory_gives_the_same_cluster_everysec() -> anyhow::Result<()> {
+fn a_restart_restores_the_cluster_everysec() -> anyhow::Result<()> {
     scenario(restart(Options { durability: "everysec", ..Options::nodes(3) }.apart()))
 }
 

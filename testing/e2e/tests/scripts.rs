@@ -1,4 +1,4 @@
-//! A script that was sent once is known to every router, and after restarts of everything.
+//! A cached script survives a restart of the whole cluster, until `SCRIPT FLUSH`.
 
 use anyhow::ensure;
 use e2e::cluster::{LocalCluster, Options, SETTLED_WITHIN};
@@ -9,11 +9,11 @@ const SENT: &str = "return(redis.call('incrby',KEYS[1],ARGV[1]))";
 const LOADED: &str = "return(redis.call('get',KEYS[1]))";
 
 #[test]
-fn scripts_outlive_everything_until_they_are_flushed() -> anyhow::Result<()> {
+fn scripts_survive_restarts_until_they_are_flushed() -> anyhow::Result<()> {
     scenario(async {
         let mut cluster = LocalCluster::start(Options::nodes(1)).await?;
         let mut client = cluster.client().await?;
-        // Of those that are used once there are too many.
+        // Run it twice: scripts that are used only once are too numerous to persist.
         for sum in ["3", "6"] {
             ensure!(client.words(&format!("EVAL {SENT} 1 k 3")).await? == sum);
         }
@@ -21,7 +21,7 @@ fn scripts_outlive_everything_until_they_are_flushed() -> anyhow::Result<()> {
         let sent = client.words(&name).await?;
         let loaded = client.words(&format!("SCRIPT LOAD {LOADED}")).await?;
         let server = cluster.first_server().await?;
-        wait::until("the script is kept", SETTLED_WITHIN, async || {
+        wait::until("the script is persisted", SETTLED_WITHIN, async || {
             let mut server = Client::connect(&server).await?;
             let found = server.words(&format!("RINGKV.IN 16 EXISTS {sent}")).await?;
             ensure!(found == "1", "{found}");

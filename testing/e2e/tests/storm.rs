@@ -1,4 +1,4 @@
-//! Changes of size and kill -9 of anything, one after the other, without waiting for rest.
+//! Rescales and kills processes back to back, without waiting for the cluster to settle.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use e2e::{scenario, torture, wait};
 use serde_json::json;
 
 #[test]
-fn changes_and_kills_without_rest() -> anyhow::Result<()> {
-    // Two clusters, one of them with each durability.
+fn back_to_back_rescaling_and_kills() -> anyhow::Result<()> {
+    // With the default seed, these two clusters use different durability modes.
     for first_life in [1, 2] {
         let failures = concat!(env!("CARGO_MANIFEST_DIR"), "/../../target/torture");
         let arguments = format!(
@@ -22,7 +22,7 @@ fn changes_and_kills_without_rest() -> anyhow::Result<()> {
 }
 
 #[test]
-fn changes_and_kills_of_the_one_process_that_is_all() -> anyhow::Result<()> {
+fn a_single_process_cluster_survives_rescaling_and_kills() -> anyhow::Result<()> {
     scenario(async {
         let plan = Plan::registers(6_000, 300);
         let options = Options { durability: "always", ..Options::nodes(3) };

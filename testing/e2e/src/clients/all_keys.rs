@@ -1,4 +1,4 @@
-//! Shell. Writes or reads every key once, before and after the clients work.
+//! Shell. Writes or reads every key once, before and after a workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,7 +14,7 @@ use crate::{inventory, register};
 /// Writes every register once.
 ///
 /// # Errors
-/// A write that was not acknowledged.
+/// Fails if a write is not acknowledged.
 pub async fn write_all(
     plan: Plan,
     client: &mut Client,
@@ -36,10 +36,10 @@ pub async fn write_all(
     Ok(())
 }
 
-/// Reads every key of the history once more, and writes that down; what there is, by name.
+/// Reads every key in `history` and records the reads. Returns the values by key name.
 ///
 /// # Errors
-/// A read that failed, or an answer that nobody wrote.
+/// Fails if a read fails or returns a value that no client could have written.
 pub async fn read_all(
     client: &mut Client,
     history: &mut History,
@@ -53,7 +53,7 @@ pub async fn read_all(
             group.iter().map(|(_, name)| frame(&[b"GET", name.as_bytes()])).collect();
         for ((key, name), (answer, _)) in group.iter().zip(client.exchange(&gets).await?) {
             let (Some(action), Answer::Bulk(bytes)) = (read_of(*key, &answer), &answer) else {
-                anyhow::bail!("GET {name} answers {}, which nobody wrote", answer.text());
+                anyhow::bail!("GET {name} returned {}, which no client wrote", answer.text());
             };
             history.record(*key, action, called);
             found.insert(name.clone(), bytes.clone());
@@ -62,10 +62,10 @@ pub async fn read_all(
     Ok(found)
 }
 
-/// Begins a test: starts a cluster and writes every register.
+/// Starts a cluster and writes every register.
 ///
 /// # Errors
-/// It does not come up, or a write was not acknowledged.
+/// Fails if the cluster does not start or a write is not acknowledged.
 pub async fn start_filled(options: Options, plan: Plan) -> anyhow::Result<(LocalCluster, History)> {
     let cluster = LocalCluster::start(options).await?;
     let mut history = History::new(0);
@@ -73,11 +73,11 @@ pub async fn start_filled(options: Options, plan: Plan) -> anyhow::Result<(Local
     Ok((cluster, history))
 }
 
-/// Ends a test: reads every key once more, and requires that nothing was lost, that each key lies
-/// on its owner's disk alone, and that the cluster ends in order.
+/// Finishes a test: reads every key, checks the history and the keys' placement, and stops the
+/// cluster.
 ///
 /// # Errors
-/// What was lost, or lies elsewhere.
+/// Fails on a lost write, a stale read, a misplaced key or an unclean shutdown.
 pub async fn finish(cluster: &mut LocalCluster, history: &mut History) -> anyhow::Result<()> {
     let found = read_all(&mut cluster.client().await?, history).await?;
     println!("    {history}");

@@ -1,25 +1,25 @@
-//! Pure. What answers say about keys of each kind.
+//! Pure. Converts replies into history actions for each kind of key.
 
 use crate::history::{Action, Key};
 use crate::resp::Answer;
 use crate::{append, register, sequence};
 
-/// Bytes of a token in a list: eight digits, and a mark of its end.
+/// The size of a list token: eight hexadecimal digits and a terminator.
 const TOKEN_BYTES: usize = 9;
 
 /// What a command writes to one of its keys.
 pub(super) enum Write {
-    /// Nothing yet: it belongs to a transaction.
+    /// Nothing yet, because the command is part of a transaction.
     Nothing,
-    /// This value, to a register.
+    /// Sets a register.
     Value(register::Value),
-    /// This token, behind those of a list; of a counter it is only one more.
+    /// Appends a token to a list, or increments a counter.
     Token(append::Token),
-    /// Whatever its only writer does with a sequence.
+    /// The next write of a sequence's only writer.
     Next(sequence::Write),
 }
 
-/// The read of a key with this answer; `None` where the answer is none of such a key.
+/// The action for a read of `key`. Returns `None` if the reply is invalid for that kind of key.
 pub(super) fn read_of(key: Key, answer: &Answer) -> Option<Action> {
     Some(match key {
         Key::Register(_) => Action::Register(register::Action::Read(value_of(answer)?)),
@@ -29,8 +29,8 @@ pub(super) fn read_of(key: Key, answer: &Answer) -> Option<Action> {
     })
 }
 
-/// A write to a key with this answer, if it is one; without an answer it is refused, or nobody
-/// knows.
+/// The action for a write to `key`, or `None` if nothing was written. A write without a reply was
+/// either rejected or has an unknown outcome.
 pub(super) fn write_of(
     key: Key,
     write: &Write,
@@ -60,7 +60,7 @@ pub(super) fn write_of(
     })
 }
 
-/// The value in an answer to GET: its first 16 hexadecimal digits.
+/// Parses a value from the first 16 hexadecimal digits of a GET reply.
 fn value_of(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Bulk(None) => Some(register::NIL),
@@ -72,7 +72,7 @@ fn value_of(answer: &Answer) -> Option<u64> {
     }
 }
 
-/// The number in an answer to INCR, APPEND, or GET of a counter.
+/// Parses the number in a reply to INCR, APPEND, or GET of a counter.
 fn number_of(answer: &Answer) -> Option<u64> {
     match answer {
         Answer::Integer(number) => u64::try_from(*number).ok(),
@@ -81,7 +81,7 @@ fn number_of(answer: &Answer) -> Option<u64> {
     }
 }
 
-/// The tokens of a list; what is none is one that nobody has appended.
+/// Parses a list. A malformed token becomes `Token::MAX`, which no client appends.
 fn tokens_of(answer: &Answer) -> Option<Vec<append::Token>> {
     let Answer::Bulk(bytes) = answer else { return None };
     let token = |bytes: &[u8]| {
@@ -92,8 +92,8 @@ fn tokens_of(answer: &Answer) -> Option<Vec<append::Token>> {
     Some(tokens.map(|bytes| token(bytes).unwrap_or(append::Token::MAX)).collect())
 }
 
-/// How long a list or a counter is by the answer to its write; one that cannot be where that is no
-/// whole number of tokens.
+/// The length of a list or counter according to the reply to a write. Returns the impossible
+/// `u64::MAX` if a list does not hold a whole number of tokens.
 fn length_of(key: Key, answer: &Answer) -> u64 {
     let (length, token) = (number_of(answer).unwrap_or(u64::MAX), TOKEN_BYTES as u64);
     match key {

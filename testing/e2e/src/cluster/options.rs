@@ -1,15 +1,15 @@
-//! Pure. How a cluster of a test is started.
+//! Pure. Start-up options of a test cluster.
 
-/// How to start a cluster.
+/// Options for `ringkv local`.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Servers at the first start.
+    /// The initial number of shards.
     pub nodes: u16,
-    /// `always` or `everysec`.
+    /// The durability mode: `always` or `everysec`.
     pub durability: &'static str,
-    /// Whether router and servers are processes of their own, which can be killed one by one.
+    /// Whether the router and shards run as separate processes that can be killed individually.
     pub apart: bool,
-    /// More arguments, as on the command line.
+    /// Additional command-line arguments.
     pub more: Vec<String>,
 }
 
@@ -20,20 +20,20 @@ impl Default for Options {
 }
 
 impl Options {
-    /// So many servers, else as usual.
+    /// The default options with the given number of shards.
     #[must_use]
     pub fn nodes(nodes: u16) -> Self {
         Self { nodes, ..Self::default() }
     }
 
-    /// With a process for the router and for each server.
+    /// Runs the router and each shard in a separate process.
     #[must_use]
     pub fn apart(self) -> Self {
         Self { apart: true, ..self }
     }
 
-    /// Bounds the rate of handoffs: low enough, a test is sure to meet one half-way. The bound
-    /// stays over a restart until another one is given.
+    /// Limits the handoff rate, so that a test can catch a handoff in progress. The limit persists
+    /// across restarts until another one is given.
     #[must_use]
     pub fn bytes_per_second(mut self, bytes_per_second: u64) -> Self {
         self.more.push(format!("--max-bytes-per-second={bytes_per_second}"));

@@ -1,4 +1,4 @@
-//! Shell. One connection through the proxy, and what the rules do to it.
+//! Shell. Forwards one proxied connection and applies the rules to it.
 
 use std::time::Duration;
 
@@ -8,32 +8,32 @@ use tokio::sync::watch;
 
 use super::rules::{Effect, Party, Rules};
 
-/// The most that is on the way in one direction.
+/// The maximum number of bytes buffered per direction.
 const CHUNK_BYTES: usize = 16 * 1024;
 
-/// A connection: who made it, and to whom.
+/// The process that opened a connection and the one that accepted it.
 pub(super) struct Ends {
     pub(super) from: Party,
     pub(super) to: Party,
 }
 
-/// What ends the quiet passing on of bytes.
+/// How a rule breaks a connection.
 enum Breach {
     Reset,
-    /// Only the side of the one who connected is kept.
+    /// Only the client's side stays open.
     KeepClient,
-    /// Only the other side is kept.
+    /// Only the server's side stays open.
     KeepServer,
 }
 
-/// Passes bytes on as the rules have it, until both sides are done.
+/// Forwards bytes according to the rules until both sides are done.
 pub(super) async fn pass(
     mut client: TcpStream,
     address: &str,
     ends: &Ends,
     mut rules: watch::Receiver<Rules>,
 ) {
-    // Like a SYN that is lost: the connection is not there before the rule is over.
+    // As with a dropped SYN, the connection is not established until the rule is lifted.
     if open_gate(&mut rules.clone(), &ends.from, &ends.to).await.is_err() {
         return;
     }
@@ -65,7 +65,7 @@ pub(super) async fn pass(
     }
 }
 
-/// One direction, until its end.
+/// Forwards one direction until it closes.
 async fn flow(
     reads: &mut (impl AsyncReadExt + Unpin),
     writes: &mut (impl AsyncWriteExt + Unpin),
@@ -84,7 +84,7 @@ async fn flow(
         }
         let written = match buffer.get(..count) {
             Some([]) | None => {
-                // The end of the stream travels as the bytes do.
+                // EOF is held and delayed like data.
                 let _ = writes.shutdown().await;
                 return;
             }
@@ -96,8 +96,8 @@ async fn flow(
     }
 }
 
-/// Waits until bytes may go on; at which rate, where there is one. An error means that the proxy
-/// has ended.
+/// Waits until bytes may pass, and returns the rate limit in bytes per second, if any. Fails if the
+/// proxy has stopped.
 async fn open_gate(
     rules: &mut watch::Receiver<Rules>,
     from: &Party,
@@ -117,7 +117,7 @@ async fn open_gate(
     }
 }
 
-/// Waits until a rule breaks the connection; `None` when the proxy has ended.
+/// Waits until a rule breaks the connection. Returns `None` if the proxy has stopped.
 async fn breached(rules: &mut watch::Receiver<Rules>, ends: &Ends) -> Option<Breach> {
     loop {
         let (there, back) = {
@@ -133,7 +133,7 @@ async fn breached(rules: &mut watch::Receiver<Rules>, ends: &Ends) -> Option<Bre
     }
 }
 
-/// Takes bytes that go nowhere, until the rule is over or the sender leaves.
+/// Discards incoming bytes until the rule is lifted or the sender disconnects.
 async fn swallow(
     stream: &mut TcpStream,
     rules: &mut watch::Receiver<Rules>,

@@ -1,5 +1,5 @@
-//! Shell. Whose a connection is: its socket by the kernel's table, and then the process that has it
-//! open.
+//! Shell. Identifies the process behind a connection: asks the kernel for the socket's inode, then
+//! finds the process that has it open.
 
 use std::collections::HashMap;
 use std::net::SocketAddrV4;
@@ -7,7 +7,7 @@ use std::net::SocketAddrV4;
 use super::rules::Party;
 use crate::process::{self, Process, SocketNumber};
 
-/// Knows the processes of a cluster.
+/// A cache of the cluster's processes and their sockets.
 #[derive(Default)]
 pub(super) struct Lookup {
     supervisor: u32,
@@ -18,14 +18,14 @@ pub(super) struct Lookup {
 }
 
 impl Lookup {
-    /// Which process of the cluster has the connection between these addresses.
+    /// Returns the cluster process that owns the connection from `local` to `remote`.
     pub(super) fn who(
         &mut self,
         supervisor: u32,
         local: SocketAddrV4,
         remote: SocketAddrV4,
     ) -> Option<Party> {
-        // Number 0 is a socket that its process has closed.
+        // Inode 0 means that the process has closed the socket.
         let number = socket(local, remote).filter(|number| *number != 0)?;
         if supervisor != self.supervisor {
             *self = Self { supervisor, ..Self::default() };
@@ -34,7 +34,7 @@ impl Lookup {
             self.scan();
         }
         if !self.owners.contains_key(&number) {
-            // There may be new ones.
+            // The socket may belong to a new process.
             self.children = process::descendants_of(supervisor);
             self.scan();
         }
@@ -51,15 +51,15 @@ impl Lookup {
     }
 }
 
-/// The number of the socket between these addresses, by sock_diag(7). To read the whole table in
-/// /proc would hold up all connections of the proxy for many milliseconds.
+/// Looks up a socket's inode with sock_diag(7). Reading the whole table in /proc would stall all
+/// proxied connections for many milliseconds.
 #[cfg(target_os = "linux")]
 fn socket(local: SocketAddrV4, remote: SocketAddrV4) -> Option<SocketNumber> {
     use rustix::net::{AddressFamily, SocketType, netlink};
     const BY_FAMILY: [u8; 2] = 20_u16.to_ne_bytes();
     const INODE_AT: usize = 84;
     let header = [&72_u32.to_ne_bytes()[..], &BY_FAMILY, &1_u16.to_ne_bytes(), &[0; 8]].concat();
-    // IPv4 and TCP in any state; later any interface and no cookie.
+    // IPv4 and TCP in any state. The addresses follow, then "any interface" and "no cookie".
     let mut request = [&header[..], &[2, 6, 0, 0], &[0xff; 4]].concat();
     request.extend([local, remote].iter().flat_map(|end| end.port().to_be_bytes()));
     request
@@ -100,12 +100,12 @@ mod tests {
     fn v4(address: SocketAddr) -> SocketAddrV4 {
         match address {
             SocketAddr::V4(address) => address,
-            SocketAddr::V6(address) => panic!("{address} is none of version 4"),
+            SocketAddr::V6(address) => panic!("{address} is not IPv4"),
         }
     }
 
     #[test]
-    fn a_connection_is_its_process_own() -> anyhow::Result<()> {
+    fn a_connection_is_attributed_to_its_process() -> anyhow::Result<()> {
         let listener = TcpListener::bind("127.0.0.1:0")?;
         let client = TcpStream::connect(listener.local_addr()?)?;
         let (local, remote) = (v4(client.local_addr()?), v4(client.peer_addr()?));

@@ -1,4 +1,4 @@
-//! Pure. What a broken network does to the bytes between two processes of a cluster.
+//! Pure. Rules that describe network faults between the processes of a cluster.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,13 +6,13 @@ use std::time::Duration;
 /// A process of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Party {
-    /// The server of that name.
+    /// The named shard or replica.
     Server(String),
     /// The process of a host, while it runs replicas.
     Host(String),
     /// The router.
     Router,
-    /// The coordinator, which is the supervisor.
+    /// The supervisor, which runs the coordinator.
     Coordinator,
 }
 
@@ -27,22 +27,22 @@ impl fmt::Display for Party {
     }
 }
 
-/// What happens to bytes on their way.
+/// What a rule does to traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
-    /// They wait for the end of the rule, and then arrive.
+    /// Bytes are held until the rule is lifted, and then delivered.
     Hold,
-    /// They arrive later.
+    /// Bytes are delayed.
     Delay(Duration),
-    /// So many arrive in a second.
+    /// Bandwidth is limited to this many bytes per second.
     Throttle(u32),
-    /// Connections are broken, and new ones too.
+    /// Existing and new connections are closed.
     Reset,
-    /// The receiver has lost the connection, and the sender hears nothing of that.
+    /// The receiver loses the connection without the sender noticing.
     HalfOpen,
 }
 
-/// What happens to bytes of one to another; each is anybody where none is named.
+/// An effect on the traffic from one process to another. `None` matches any process.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Rule {
     pub(crate) from: Option<Party>,
@@ -50,12 +50,12 @@ pub(crate) struct Rule {
     pub(crate) effect: Effect,
 }
 
-/// All rules that hold at a time.
+/// The active rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rules(pub(crate) Vec<Rule>);
 
 impl Rules {
-    /// What happens to bytes from one to another: the first rule that fits.
+    /// Returns the effect of the first rule that matches.
     pub(super) fn effect(&self, from: &Party, to: &Party) -> Option<Effect> {
         let means = |whom: &Option<Party>, party| whom.as_ref().is_none_or(|one| one == party);
         let fits = |rule: &&Rule| means(&rule.from, from) && means(&rule.to, to);
@@ -68,7 +68,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_way_is_one_way_and_the_first_rule_counts() {
+    fn rules_are_directional_and_the_first_match_wins() {
         let server = |name: &str| Party::Server(name.to_owned());
         let rule = |to, effect| Rule { from: Some(server("kv-1")), to, effect };
         let rules = Rules(vec![rule(Some(Party::Router), Effect::Reset), rule(None, Effect::Hold)]);

@@ -1,21 +1,21 @@
-//! What each effect does to a connection to a server that answers every byte with the same.
+//! Tests each effect on a connection to an echo server.
 
 use super::*;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 const SOON: Duration = Duration::from_secs(10);
-/// Long enough for bytes to arrive that may.
+/// Long enough for bytes to arrive if nothing holds them.
 const A_WHILE: Duration = Duration::from_millis(150);
 
 struct Case {
     rules: watch::Sender<Rules>,
     client: TcpStream,
-    /// What the server has: a token each for a connection's begin and end.
+    /// The number of connections that the server has seen close.
     ended: watch::Receiver<u32>,
 }
 
-/// A connection through which a byte has gone and come back.
+/// Opens a proxied connection and echoes one byte through it.
 async fn start() -> anyhow::Result<Case> {
     let server = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
     let address = server.local_addr()?.to_string();
@@ -59,7 +59,7 @@ impl Case {
         Ok(self.client.write_all(&[byte]).await?)
     }
 
-    /// The byte that comes, or 0 at the end of the connection.
+    /// Returns the next byte, or 0 if the connection is closed.
     async fn hear(&mut self) -> anyhow::Result<u8> {
         let mut byte = [0];
         let read = timeout(SOON, self.client.read(&mut byte)).await?;
@@ -73,7 +73,7 @@ impl Case {
 }
 
 #[test]
-fn bytes_pass_and_so_does_the_end() -> anyhow::Result<()> {
+fn bytes_and_eof_are_forwarded() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.client.shutdown().await?;
@@ -84,7 +84,7 @@ fn bytes_pass_and_so_does_the_end() -> anyhow::Result<()> {
 }
 
 #[test]
-fn held_bytes_arrive_when_the_rule_is_over() -> anyhow::Result<()> {
+fn held_bytes_arrive_when_the_rule_is_lifted() -> anyhow::Result<()> {
     crate::scenario(async {
         for back in [false, true] {
             let mut case = start().await?;
@@ -102,7 +102,7 @@ fn held_bytes_arrive_when_the_rule_is_over() -> anyhow::Result<()> {
 }
 
 #[test]
-fn a_delay_delays() -> anyhow::Result<()> {
+fn delay_and_throttle_slow_bytes_down() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.set(Party::Router, Party::Coordinator, Effect::Delay(2 * A_WHILE));
@@ -129,7 +129,7 @@ fn a_reset_breaks_both_sides() -> anyhow::Result<()> {
 }
 
 #[test]
-fn half_open_tells_one_side_only() -> anyhow::Result<()> {
+fn half_open_closes_only_one_side() -> anyhow::Result<()> {
     crate::scenario(async {
         let mut case = start().await?;
         case.set(Party::Router, Party::Coordinator, Effect::HalfOpen);

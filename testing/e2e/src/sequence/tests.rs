@@ -1,5 +1,5 @@
-//! The judge agrees with a search through all orders, knows when values expire, and rejects every
-//! lost write, stale read and wrong expiry.
+//! The checker agrees with an exhaustive search, and rejects lost writes, stale reads and wrong
+//! expiry times.
 
 use proptest::prelude::*;
 
@@ -16,7 +16,7 @@ fn read(value: Value, called: u64, answered: u64) -> Operation {
     Operation { action: Action::Read(value), called, answered }
 }
 
-/// Whether some order explains everything; without expiry.
+/// Searches all orders for a linearization, ignoring expiry.
 fn has_an_order(operations: &[Operation], value: Value) -> bool {
     let may_be_missing =
         |action: &Action| matches!(action, Action::Write(_, Outcome::Uncertain | Outcome::Refused));
@@ -29,7 +29,7 @@ fn has_an_order(operations: &[Operation], value: Value) -> bool {
     })
 }
 
-/// Up to three writes one after the other, the last one sometimes uncertain, and three reads.
+/// Up to three sequential writes, the last of which may be uncertain, and up to three reads.
 fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     let writes = proptest::collection::vec((0_u32..4, any::<bool>(), 1_u64..4, 0_u64..4), 1..=3);
     let reads = proptest::collection::vec((0_u64..=3, 1_u64..14, 0_u64..6), 0..=3);
@@ -56,7 +56,7 @@ fn small_history() -> impl Strategy<Value = Vec<Operation>> {
     })
 }
 
-/// What a real key answers, as the writer and the readers see it.
+/// A history that a correct store could produce.
 fn real_history() -> impl Strategy<Value = Vec<Operation>> {
     let steps = proptest::collection::vec((0_u32..5, 0_u64..80, 0_u64..80), 2..60);
     steps.prop_map(|steps| {
@@ -87,13 +87,13 @@ fn a_value_expires_when_it_should() {
     let set = write(Write::SetExpiring(1, 2 * SECOND), DONE, SECOND, SECOND + 5);
     let at = |value, moment| check(&[set, read(value, moment, moment + 1)]);
     assert_eq!(at(1, 2 * SECOND), Ok(()));
-    assert!(at(NIL, 2 * SECOND).is_err(), "gone too early");
+    assert!(at(NIL, 2 * SECOND).is_err(), "expired too early");
     assert_eq!(at(NIL, 3 * SECOND), Ok(()));
     assert_eq!(at(NIL, 4 * SECOND), Ok(()));
-    assert!(at(1, 4 * SECOND).is_err(), "there too long");
+    assert!(at(1, 4 * SECOND).is_err(), "expired too late");
     let back =
         [set, read(NIL, 3 * SECOND, 3 * SECOND + 1), read(1, 3 * SECOND + 2, 3 * SECOND + 3)];
-    assert!(check(&back).is_err(), "it came back");
+    assert!(check(&back).is_err(), "reappeared after expiry");
 }
 
 #[test]
@@ -110,7 +110,7 @@ fn a_value_that_was_overwritten_does_not_expire() {
 }
 
 #[test]
-fn a_deletion_finds_what_is_there() {
+fn a_deletion_reports_whether_the_key_existed() {
     let set = write(Write::SetExpiring(1, 2 * SECOND), DONE, SECOND, SECOND + 5);
     let at = |found, moment| {
         check(&[set, write(Write::Delete, Outcome::Done(found), moment, moment + 1)]).is_ok()
@@ -121,7 +121,7 @@ fn a_deletion_finds_what_is_there() {
 }
 
 #[test]
-fn nobody_writes_after_a_write_of_unknown_outcome() {
+fn no_write_may_follow_one_of_unknown_outcome() {
     let open = write(Write::Set(1), Outcome::Uncertain, 1, 2);
     let next = write(Write::Set(2), DONE, 3, 4);
     assert!(check(&[open, next]).is_err_and(|error| error.contains("unknown outcome")));
@@ -133,16 +133,16 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(1_024))]
 
     #[test]
-    fn the_judge_agrees_with_a_search_through_all_orders(history in small_history()) {
+    fn the_checker_agrees_with_an_exhaustive_search(history in small_history()) {
         prop_assert_eq!(check(&history).is_ok(), has_an_order(&history, NIL), "{:?}", history);
     }
 
     #[test]
-    fn a_real_key_is_accepted(history in real_history()) {
+    fn a_correct_history_is_accepted(history in real_history()) {
         prop_assert_eq!(check(&history), Ok(()));
     }
 
-    /// A write more at the end, and a read of something older.
+    /// Appends one more write, followed by a read of an older value.
     #[test]
     fn a_lost_write_is_rejected(history in real_history(), pick in any::<prop::sample::Index>()) {
         let mut old: Vec<Value> = history.iter().filter_map(|it| match it.action {

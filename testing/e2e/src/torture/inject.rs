@@ -1,4 +1,4 @@
-//! Shell. Makes things go wrong, and well again.
+//! Shell. Injects faults into a cluster and heals them.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,13 @@ use crate::network::{Network, Party, Rule, Rules};
 use crate::outage;
 use crate::process::{Signal, send};
 
-/// The size of the disk, while it is not full.
+/// The size of the disk while no full-disk fault is active.
 pub(super) const DISK_SIZE: &str = "6G";
 
-/// What makes things go wrong.
 pub(super) struct Injector {
     pub(super) network: Network,
     pub(super) disk: Option<Disk>,
-    /// What is wrong now, by the number of the fault.
+    /// The active faults, by index.
     pub(super) active: BTreeMap<usize, Active>,
 }
 
@@ -30,8 +29,8 @@ pub(super) enum Active {
 }
 
 impl Injector {
-    /// Begins a fault; what it was in words, and what may be seen of it. Its victims are among
-    /// these `servers`.
+    /// Injects a fault, choosing its victims among the given processes. Returns a description and
+    /// the components that clients may find unavailable.
     pub(super) async fn begin(
         &mut self,
         cluster: &mut LocalCluster,
@@ -40,8 +39,8 @@ impl Injector {
         servers: &[String],
     ) -> anyhow::Result<(String, Vec<outage::Victim>)> {
         if servers.is_empty() {
-            // All of them are being started again: nothing is left that could go wrong.
-            return Ok(("nothing, as no server runs".to_owned(), vec![]));
+            // Every shard is restarting, so there is nothing to inject a fault into.
+            return Ok(("skipped: no shard is running".to_owned(), vec![]));
         }
         let (active, text, victims) = match fault {
             Fault::Kill(Victim::Coordinator) | Fault::KillAll => {
@@ -61,9 +60,9 @@ impl Injector {
                     _ => Signal::STOP,
                 };
                 let id = cluster.process_of(&party);
-                // One that is just being started again is as good as killed.
+                // A process that is restarting counts as killed.
                 let id = id.and_then(|id| send(id, signal).map(|()| id)).ok();
-                let missed = if id.is_some() { "" } else { ", which does not run" };
+                let missed = if id.is_some() { "" } else { " (not running)" };
                 let active =
                     id.filter(|_| signal == Signal::STOP).map_or(Active::Over, Active::Paused);
                 (active, format!("{signal:?} of {party}{missed}"), victims_of(&party, servers))
@@ -88,10 +87,10 @@ impl Injector {
         Ok((text, victims))
     }
 
-    /// Ends a fault that has begun.
+    /// Heals an active fault.
     pub(super) fn end(&mut self, number: usize) -> anyhow::Result<()> {
         match self.active.remove(&number) {
-            // Killed meanwhile, it needs not to be told to go on.
+            // The process may have been killed in the meantime.
             Some(Active::Paused(id)) => drop(send(id, Signal::CONT)),
             Some(Active::Full) if !self.active.values().any(|it| matches!(it, Active::Full)) => {
                 self.disk.as_ref().context("there is no small disk")?.resize(DISK_SIZE)?;
@@ -102,14 +101,14 @@ impl Injector {
         Ok(())
     }
 
-    /// Starts the cluster; the network knows its supervisor then.
+    /// Starts the cluster and registers its supervisor with the proxy.
     pub(super) fn launch(&self, cluster: &mut LocalCluster) -> anyhow::Result<()> {
         cluster.launch()?;
         self.network.set_supervisor(cluster.process_of(&Party::Coordinator)?);
         Ok(())
     }
 
-    /// Lets processes go on that stand still, so that they can end.
+    /// Resumes all paused processes, so that they can exit.
     fn let_all_go_on(&self) {
         for active in self.active.values() {
             if let Active::Paused(id) = active {
@@ -156,11 +155,11 @@ fn victims_of(party: &Party, servers: &[String]) -> Vec<outage::Victim> {
     replicas.filter_map(|name| victim_of(&Party::Server(name.clone()))).collect()
 }
 
-/// What clients may see while a process stands still, or after its end; without the coordinator
-/// everything goes on as it is.
+/// The component that is unavailable while a process is paused or dead. Clients do not depend on
+/// the coordinator.
 fn victim_of(party: &Party) -> Option<outage::Victim> {
     match party {
-        // Of one of its copies it has the name before this.
+        // Replicas are named `shard@host`.
         Party::Server(name) => {
             let server = name.split('@').next().unwrap_or(name);
             Some(outage::Victim::Server(server.to_owned()))
@@ -170,7 +169,7 @@ fn victim_of(party: &Party) -> Option<outage::Victim> {
     }
 }
 
-/// What clients may see while these two, or one and all others, do not hear each other.
+/// The components that are unavailable while a link is faulty. `None` stands for all processes.
 fn victims_of_link(from: &Option<Party>, to: &Option<Party>) -> Vec<outage::Victim> {
     match (from, to) {
         (Some(Party::Coordinator), _) | (_, Some(Party::Coordinator)) => vec![],

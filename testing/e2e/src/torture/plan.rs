@@ -1,4 +1,4 @@
-//! Pure. What a campaign does: its options, and every choice that follows from the seed.
+//! Pure. A campaign's options, and the schedule of faults and rescaling derived from its seed.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -8,128 +8,126 @@ use clap::ValueEnum;
 use crate::network::Effect;
 use crate::random::Random;
 
-/// Rounds on one cluster, before a new one is made.
+/// Rounds to run on a cluster before replacing it.
 pub(super) const ROUNDS_A_LIFE: u32 = 8;
-/// The most servers that are asked for.
+/// The largest shard count that a round scales to.
 const MAX_SERVERS: u32 = 6;
-/// The most changes of size in one round.
+/// The maximum number of scaling requests per round.
 const MAX_CHANGES: u32 = 5;
-/// How long nothing happens at the beginning of a round.
+/// The period at the start and end of a round in which no fault or scaling request starts.
 const QUIET: Duration = Duration::from_millis(500);
-/// Of so many faults that take time, one takes longer than any time-out.
+/// One in this many lasting faults takes `LONG`.
 const LONG_EVERY: u32 = 4;
-/// Longer than any time-out of routers and servers.
+/// Longer than any timeout in routers and shards.
 const LONG: Duration = Duration::from_secs(12);
 
-/// Clusters live, clients work, things go wrong, sizes change; after each round every key is
-/// judged. Every choice follows from the seed. Ends with 1 where something was that must not be.
+/// Runs clients against real clusters while injecting faults and rescaling, and checks every key
+/// after each round. The seed determines the schedule. Exits with 1 on a violation.
 #[derive(Clone, Debug, clap::Parser)]
 #[command(args_override_self = true)]
 pub(super) struct Options {
-    /// How long: no round begins later.
+    /// Start no new round after this many minutes.
     #[arg(long, default_value_t = 10.0)]
     pub(super) minutes: f64,
-    /// The most rounds.
+    /// The maximum number of rounds.
     #[arg(long, default_value_t = u32::MAX)]
     pub(super) rounds: u32,
-    /// Where the choices begin.
+    /// The seed for all random choices.
     #[arg(long, default_value_t = 1)]
     pub(super) seed: u64,
-    /// The first cluster, by its number, to repeat what failed.
+    /// The number of the first cluster. Use it to reproduce a failure.
     #[arg(long, default_value_t = 0)]
     pub(super) first_life: u32,
-    /// What may go wrong.
+    /// The kinds of faults to inject.
     #[arg(long, value_delimiter = ',', default_value = "kill,pause,partition,slow,half-open")]
     pub(super) nemesis: Vec<Nemesis>,
-    /// The size does not change.
+    /// Do not rescale the cluster.
     #[arg(long)]
     pub(super) no_scale: bool,
-    /// Something goes wrong in every round.
+    /// Inject faults in every round.
     #[arg(long)]
     no_calm: bool,
-    /// In the place of faults at any time, so many a round that three copies have to hide: one
-    /// after the other, while keys move. It is measured for how long a key has no answer.
+    /// Instead of randomly timed faults, inject this many per round that replication must mask, one
+    /// at a time and during rebalances. Measures how long keys are unavailable.
     #[arg(long, default_value_t = 0, requires = "copies")]
     pub(super) failovers: u32,
-    /// Copies ask each other before each command.
+    /// Disable leases, so that a leader contacts its followers before each command.
     #[arg(long)]
     pub(super) no_leases: bool,
-    /// Data lies in memory where root can have that, so that no other user of the disk causes a
-    /// failover.
+    /// Keep the data on a tmpfs (requires root), so that other disk activity causes no failovers.
     #[arg(long)]
     pub(super) in_memory: bool,
-    /// The most things that go wrong in a round.
+    /// The maximum number of faults per round.
     #[arg(long, default_value_t = 3)]
     faults: u32,
-    /// Seconds of a round at the least.
+    /// The minimum duration of a round, in seconds.
     #[arg(long, default_value_t = 12.0)]
     pub(super) round_seconds: f64,
-    /// Copies of each server.
+    /// The replication factor.
     #[arg(long, default_value_t = 1)]
     pub(super) copies: u16,
-    /// How many clients.
+    /// The number of clients.
     #[arg(long, default_value_t = 8)]
     pub(super) clients: u16,
-    /// Print what happened in each round.
+    /// Print the timeline of each round.
     #[arg(long)]
     pub(super) verbose: bool,
-    /// Where failures are written down.
+    /// The directory for failure reports.
     #[arg(long, default_value = "target/torture")]
     pub(super) failures: PathBuf,
 }
 
-/// A kind of thing that goes wrong.
+/// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub(super) enum Nemesis {
-    /// Nothing.
+    /// No faults.
     None,
     /// SIGKILL.
     Kill,
-    /// SIGTERM to a server.
+    /// SIGTERM to a shard.
     Stop,
     /// SIGSTOP, and later SIGCONT.
     Pause,
-    /// Bytes wait for the end, or connections break; one way or both ways.
+    /// Traffic is held or connections are reset, in one or both directions.
     Partition,
-    /// Bytes are late or slow.
+    /// Traffic is delayed or throttled.
     Slow,
-    /// One side of a connection has lost it, and the other one does not hear of it.
+    /// One side loses a connection without the other side noticing.
     HalfOpen,
-    /// The disk has no room; needs root.
+    /// The disk is full. Requires root.
     FullDisk,
 }
 
-/// A process, by what is known before the round: of the servers that there are then, the one of
-/// this number, counted round.
+/// The process that a fault targets. It is chosen before the round, so shards are identified by an
+/// index modulo the number of shard processes running when the fault starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Victim {
     Server(u32),
-    /// The process of that server's host. Without replicas, that is the server itself.
+    /// The process of that shard's host. Without replication, that is the shard itself.
     Host(u32),
     Router,
     /// The supervisor, in which the coordinator runs.
     Coordinator,
 }
 
-/// One thing that goes wrong.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// A process dies.
+    /// Sends SIGKILL to a process.
     Kill(Victim),
-    /// All of them do.
+    /// Sends SIGKILL to all processes.
     KillAll,
-    /// A process is asked to end.
+    /// Sends SIGTERM to a process.
     Stop(Victim),
-    /// A process stands still.
+    /// Sends SIGSTOP to a process.
     Pause(Victim),
-    /// What one sends to another suffers this; each is anybody where none is named.
+    /// Applies `effect` to the traffic between two processes. `None` matches any process.
     Link { from: Option<Victim>, to: Option<Victim>, is_mutual: bool, effect: Effect },
-    /// The disk has so many bytes left.
+    /// Leaves only this many bytes free on the disk.
     FullDisk { left: u64 },
 }
 
 impl Fault {
-    /// What kind of thing it is.
     pub(super) const fn nemesis(&self) -> Nemesis {
         match self {
             Self::Kill(_) | Self::KillAll => Nemesis::Kill,
@@ -143,18 +141,18 @@ impl Fault {
     }
 }
 
-/// A change of size that is asked for.
+/// A scaling request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// So many servers: grows, shrinks, retargets, or takes the latest change back.
+    /// Scales to this many shards, which may retarget or revert a rebalance in progress.
     To(u16),
-    /// A server more.
+    /// Adds a shard.
     Add,
-    /// The server of this number less, counted round.
+    /// Removes the shard at this index, modulo the number of shards.
     Remove(u32),
 }
 
-/// Something that happens in a round; faults by their number.
+/// A scheduled event. Faults are identified by their index in the round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Event {
     Begin(usize),
@@ -162,43 +160,42 @@ pub(super) enum Event {
     Change(Change),
 }
 
-/// What does not change as long as one cluster lives.
+/// The settings that are fixed for the lifetime of a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Life {
-    /// Servers at the beginning.
+    /// The initial number of shards.
     pub(super) servers: u16,
-    /// `always`, or `everysec`.
+    /// `always` or `everysec`.
     pub(super) durability: &'static str,
-    /// The bound of the rate of handoffs.
+    /// The handoff rate limit.
     pub(super) bytes_per_second: u64,
 }
 
-/// One round.
+/// The schedule of one round.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Round {
-    /// Which one, counted over all lives.
+    /// The round's number, counted across all clusters.
     pub(super) number: u32,
-    /// What clients begin with.
+    /// The seed for the clients.
     pub(super) seed: u64,
-    /// What goes wrong.
     pub(super) faults: Vec<Fault>,
-    /// What happens when, in order.
+    /// The events, sorted by their offset from the start of the round.
     pub(super) events: Vec<(Duration, Event)>,
-    /// How many servers there shall be at the end.
+    /// The number of shards to scale to at the end of the round.
     pub(super) servers_at_end: u16,
 }
 
 impl Options {
     fn random(&self, salt: u64) -> Random {
         let mut random = Random::new(self.seed ^ salt.wrapping_mul(0xd134_2543_de82_ef95));
-        // The first numbers of neighbouring seeds are alike.
+        // Adjacent seeds produce similar first outputs.
         for _ in 0..8 {
             random.next();
         }
         random
     }
 
-    /// The choices for a cluster.
+    /// Derives the settings of cluster `number` from the seed.
     pub(super) fn life(&self, number: u32) -> Life {
         let mut random = self.random(u64::from(number) << 32);
         Life {
@@ -206,13 +203,13 @@ impl Options {
             durability: if random.once_in(2) { "always" } else { "everysec" },
             bytes_per_second: match self.failovers {
                 0 => *random.one_of(&[150_000, 400_000, 2_000_000, 1_000_000_000]),
-                // A slower move holds writers back, which would be measured as a pause.
+                // A slower handoff throttles writers, which would be measured as a pause.
                 _ => 2_000_000,
             },
         }
     }
 
-    /// The choices for a round.
+    /// Derives the schedule of round `number` from the seed.
     pub(super) fn round(&self, number: u32) -> Round {
         let mut random = self.random(u64::from(number) + 1);
         let seed = random.next();
@@ -246,7 +243,7 @@ impl Options {
         QUIET + Duration::from_millis(u64::from(random.below(span)))
     }
 
-    /// Of a failover: what happens to a process, and to all its connections alike.
+    /// Picks a fault for a failover test. It affects the process or all of its connections.
     pub(super) fn fault_of(&self, victim: Victim, random: &mut Random) -> Option<Fault> {
         Some(match self.fault(random)? {
             Fault::Kill(_) | Fault::KillAll => Fault::Kill(victim),
@@ -309,7 +306,7 @@ fn link(random: &mut Random, effects: [Effect; 2]) -> Fault {
     Fault::Link { from, to, is_mutual: random.once_in(2), effect: *random.one_of(&effects) }
 }
 
-/// How long a fault goes on.
+/// Picks the duration of a fault.
 fn length(fault: Fault, random: &mut Random) -> Duration {
     match fault {
         Fault::Kill(_) | Fault::KillAll | Fault::Stop(_) => Duration::ZERO,
@@ -332,19 +329,19 @@ mod tests {
     }
 
     #[test]
-    fn the_same_seed_chooses_the_same_and_another_one_something_else() {
+    fn the_seed_determines_the_schedule() {
         for number in 0..20 {
             assert_eq!(options(1).round(number), options(1).round(number));
             assert_eq!(options(1).life(number), options(1).life(number));
             assert_ne!(options(1).round(number), options(2).round(number));
         }
         assert_ne!(options(1).round(1).seed, options(1).round(2).seed);
-        // tests/storm.rs wants each durability once.
+        // tests/storm.rs relies on these two clusters covering both durability modes.
         assert_ne!(options(1).life(1).durability, options(1).life(2).durability);
     }
 
     #[test]
-    fn every_fault_begins_before_it_ends_and_every_kind_is_chosen() {
+    fn every_fault_starts_before_it_ends_and_every_kind_is_chosen() {
         let mut met = BTreeSet::new();
         for number in 0..300 {
             let round = options(7).round(number);

@@ -1,4 +1,4 @@
-//! Pure. What a campaign has done so far, and found.
+//! Pure. The running totals and violations of a campaign.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -7,29 +7,29 @@ use std::time::Duration;
 use super::plan::Nemesis;
 use crate::client_error::ErrorKind;
 
-/// Sums over all rounds.
+/// Totals over all rounds.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Summary {
     pub(super) seconds: u64,
-    /// Clusters that were made.
+    /// Clusters created.
     pub(super) lives: u32,
     pub(super) rounds: u32,
-    /// Operations that ended well.
+    /// Successful operations.
     pub(super) operations: u64,
-    /// Keys whose history was judged.
+    /// Keys whose history was checked.
     pub(super) keys: usize,
-    /// Changes of size that were accepted.
+    /// Accepted scaling requests.
     pub(super) changes: u64,
     pub(super) faults: BTreeMap<Nemesis, u64>,
-    /// Errors that clients saw; each is explained by a fault.
+    /// Errors that clients saw, by kind.
     pub(super) errors: BTreeMap<ErrorKind, u64>,
-    /// Of each failover: the longest time for which a key had no answer.
+    /// For each failover, the longest time that a key was unavailable.
     pub(super) pauses: Vec<Duration>,
-    /// Failovers that began during a change of size.
+    /// Failovers that started during a rebalance.
     pub(super) during_moves: u32,
-    /// Connections through the proxy, and those of which nobody knows who made them.
+    /// All proxied connections, and those whose origin was not identified.
     pub(super) connections: (u64, u64),
-    /// What must not be: a line each.
+    /// One line per violation.
     pub(super) violations: Vec<String>,
 }
 
@@ -37,7 +37,7 @@ impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(
             f,
-            "{} s: {} rounds on {} clusters, {} operations, {} keys judged, {} changes of size, \
+            "{} s: {} rounds on {} clusters, {} operations, {} keys checked, {} scaling requests, \
              faults {:?}, errors {:?}, {} of {} connections unknown, {} violations",
             self.seconds,
             self.rounds,
@@ -58,7 +58,7 @@ impl fmt::Display for Summary {
         let [Some(p50), Some(p99), Some(most)] = [50, 99, 100].map(at) else { return Ok(()) };
         write!(
             f,
-            "; {} failovers, {} during a change of size: no answer for {p50:.2?} (median), \
+            "; {} failovers, {} during a rebalance: unavailable for {p50:.2?} (median), \
              {p99:.2?} (p99), {most:.2?} at most",
             pauses.len(),
             self.during_moves

@@ -1,5 +1,5 @@
-//! Shell. One round: clients at work while things go wrong and the size changes; then everything is
-//! well again, the cluster comes to rest, and every key is judged.
+//! Shell. Runs one round: clients work while faults are injected and the cluster is rescaled. Then
+//! all faults are healed, the cluster settles, and every key is checked.
 
 mod failovers;
 
@@ -29,53 +29,53 @@ use crate::status::Status;
 use crate::transfers::Transfers;
 use crate::{http, inventory, wait};
 
-/// Registers, and the bytes of a value.
+/// The number of registers and their value size.
 const KEYS: u32 = 1_200;
 const VALUE_BYTES: usize = 200;
-/// How long the answer to a change of size is waited for while things go wrong.
+/// Timeout for a scaling request while faults are active.
 const CHANGE_WITHIN: Duration = Duration::from_secs(5);
-/// How long the last change of a round may take to be accepted, when everything is well again.
+/// Timeout for the final scaling request to be accepted, after all faults are healed.
 const ACCEPTED_WITHIN: Duration = Duration::from_secs(60);
-/// How long the cluster may take to come to rest then.
+/// Timeout for the cluster to settle after that request.
 const REST_WITHIN: Duration = Duration::from_secs(180);
-/// How long clients may see errors after the end of what explains them: processes that have died
-/// often are started again after some seconds.
+/// How long a healed fault still explains errors. A process that has crashed repeatedly restarts
+/// only after several seconds of backoff.
 const RECOVERY: Duration = Duration::from_secs(30);
-/// How long all servers may take to serve again, when everything is well; on a busy machine longer
-/// than [`RECOVERY`], and then errors are explained until shortly after.
+/// Timeout for all shards to become ready after the faults are healed. On a busy machine that can
+/// exceed [`RECOVERY`], so errors are tolerated until [`AFTER_SERVING`] later.
 const SERVES_WITHIN: Duration = Duration::from_secs(180);
 const AFTER_SERVING: Duration = Duration::from_secs(2);
-/// How often it is looked whether there is another ring document.
+/// Interval between polls for a new ring document.
 const LOOK_EVERY: Duration = Duration::from_millis(20);
-/// Of so many keys of earlier rounds one is deleted before a round.
+/// Before each round, one in this many keys from earlier rounds is deleted.
 const DELETED_OF: usize = 3;
-/// How many unexplained errors are shown.
+/// The maximum number of unexplained errors in one message.
 const MAX_SHOWN: usize = 5;
 
-/// What lasts from round to round on one cluster.
+/// The expected state of the keys that earlier rounds wrote to this cluster.
 #[derive(Default)]
 pub(super) struct Settled {
-    /// Keys that are there, with their values.
+    /// Existing keys and their values.
     live: BTreeMap<String, Vec<u8>>,
-    /// Keys that are not there any more.
+    /// Keys that must not exist.
     gone: BTreeSet<String>,
 }
 
-/// What a round needs and leaves behind.
+/// The state that a round uses and updates.
 pub(super) struct Stage<'a> {
     pub(super) cluster: &'a mut LocalCluster,
     pub(super) injector: &'a mut Injector,
     pub(super) settled: &'a mut Settled,
-    /// What happened, line by line, for whoever has to find out why it failed.
+    /// The round's events, for debugging a failure.
     pub(super) story: Story,
     pub(super) summary: &'a mut Summary,
 }
 
-/// What must not be.
+/// Why a round failed.
 pub(super) enum Failure {
-    /// Keys whose history cannot be.
+    /// Keys whose history is not linearizable.
     Keys(Vec<Violation>),
-    /// Anything else.
+    /// Any other error.
     Other(anyhow::Error),
 }
 
@@ -85,7 +85,7 @@ impl From<anyhow::Error> for Failure {
     }
 }
 
-/// Lines with the time since the round began.
+/// Log lines, each stamped with the time since the round started.
 #[derive(Clone)]
 pub(super) struct Story {
     began: Instant,
@@ -107,7 +107,7 @@ impl Story {
     }
 }
 
-/// Runs a round and judges it.
+/// Runs a round and checks the result.
 pub(super) async fn run(
     stage: &mut Stage<'_>,
     options: &Options,
@@ -136,12 +136,12 @@ pub(super) async fn run(
     clients.stop(&mut history).await?;
     rested?;
     stage.summary.operations += transfers.stop().await.context("transfers")?;
-    stage.summary.operations += groups.stop().await.context("commands on several keys")?;
+    stage.summary.operations += groups.stop().await.context("multi-key commands")?;
 
-    // What still expires would not be the same when it is read again.
+    // Let all TTLs run out, so that later reads return the same values.
     tokio::time::sleep(MAX_LIFE).await;
     let mut client = stage.cluster.client().await?;
-    let found = read_all(&mut client, &mut history).await.context("the last read")?;
+    let found = read_all(&mut client, &mut history).await.context("the final read")?;
     let (keys, violations) = history.judge();
     stage.summary.keys += keys;
     if !violations.is_empty() {
@@ -154,7 +154,7 @@ pub(super) async fn run(
     Ok(())
 }
 
-/// Lets everything happen at its time; what clients may have seen of it.
+/// Runs the scheduled events. Returns the outages that clients may have seen.
 async fn drive(
     stage: &mut Stage<'_>,
     options: &Options,
@@ -178,7 +178,7 @@ async fn drive(
             }
             Event::End(number) => {
                 stage.injector.end(*number)?;
-                stage.story.tell(&format!("[{number}] is over"));
+                stage.story.tell(&format!("[{number}] healed"));
                 let Some((victims, from_ms)) = begun.remove(number) else { continue };
                 let until_ms = unix_ms() + as_ms(RECOVERY);
                 let outage = |victim| Outage { victim, from_ms, until_ms };
@@ -193,8 +193,8 @@ async fn drive(
     Ok(lengthened(outages))
 }
 
-/// While one thing is wrong, another one may not get well: a server is not started again while the
-/// supervisor stands still.
+/// Extends each outage to the end of those that overlap it, because one fault can delay recovery
+/// from another. For example, a paused supervisor restarts no shard.
 fn lengthened(mut outages: Vec<Outage>) -> Vec<Outage> {
     let all = outages.clone();
     for outage in &mut outages {
@@ -210,7 +210,7 @@ fn as_ms(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Asks for a change in the background; while things go wrong it may not be heard.
+/// Sends a scaling request in the background. It may fail while faults are active.
 fn ask(stage: &Stage<'_>, change: Change, accepted: &Rc<Cell<u64>>) {
     let (address, story) = (stage.cluster.http.clone(), stage.story.clone());
     let names = wanted(&stage.cluster.data);
@@ -231,28 +231,28 @@ fn ask(stage: &Stage<'_>, change: Change, accepted: &Rc<Cell<u64>>) {
                 format!("{} {}", answer.status, answer.text().trim())
             }
             Ok(Err(error)) => format!("{error:#}"),
-            Err(_) => "no answer in time".to_owned(),
+            Err(_) => "timed out".to_owned(),
         };
         story.tell(&format!("{path} {body}: {text}"));
     });
 }
 
-/// The servers that are wanted, as the cluster keeps it.
+/// Reads the names of the desired shards from `cluster.json`.
 fn wanted(data: &Path) -> Vec<String> {
     let json = fs::read(data.join("cluster.json")).unwrap_or_default();
     let file: Value = serde_json::from_slice(&json).unwrap_or_default();
     serde_json::from_value(file["wanted"].clone()).unwrap_or_default()
 }
 
-/// Waits until every server serves; what was wrong is seen no longer than until shortly after that.
+/// Waits until every shard is ready, and extends all outages to shortly after that moment.
 async fn serve_again(stage: &mut Stage<'_>, outages: &mut [Outage]) -> anyhow::Result<()> {
     stage
         .cluster
-        .wait_status("every server serves again", SERVES_WITHIN, |status| {
+        .wait_status("every shard is ready again", SERVES_WITHIN, |status| {
             !status.servers.is_empty() && status.servers.iter().all(|server| server.ready)
         })
         .await?;
-    stage.story.tell("every server serves");
+    stage.story.tell("every shard is ready");
     let served_ms = unix_ms() + as_ms(AFTER_SERVING);
     for outage in outages {
         outage.until_ms = outage.until_ms.max(served_ms);
@@ -260,7 +260,7 @@ async fn serve_again(stage: &mut Stage<'_>, outages: &mut [Outage]) -> anyhow::R
     Ok(())
 }
 
-/// Asks for the last size, and waits until the cluster is as it was asked to be.
+/// Requests the final shard count and waits until the cluster has reached it.
 async fn rest(stage: &mut Stage<'_>, options: &Options, round: &Round) -> anyhow::Result<()> {
     let cluster = &*stage.cluster;
     let mut names = wanted(&cluster.data);
@@ -273,14 +273,14 @@ async fn rest(stage: &mut Stage<'_>, options: &Options, round: &Round) -> anyhow
         stage.summary.changes += 1;
     }
     names.sort();
-    stage.story.tell(&format!("everything is well; to rest with {names:?}"));
+    stage.story.tell(&format!("faults healed; settling on {names:?}"));
     let is_so = |status: &Status| status.is_settled(names.len()) && status.names() == names;
-    cluster.wait_status(&format!("rest with {names:?}"), REST_WITHIN, is_so).await?;
-    stage.story.tell("at rest");
+    cluster.wait_status(&format!("settled on {names:?}"), REST_WITHIN, is_so).await?;
+    stage.story.tell("settled");
     Ok(())
 }
 
-/// Every error must be of a kind, on a key and at a time that a fault explains.
+/// Checks that an outage explains the kind, keys and timing of every error.
 fn explain(
     stage: &mut Stage<'_>,
     errors: &[ClientError],
@@ -301,7 +301,7 @@ fn explain(
     Ok(())
 }
 
-/// Every ring document that there was.
+/// Collects the range assignment of every ring epoch.
 struct Rings {
     found: Rc<RefCell<BTreeMap<u64, RangeMap<String>>>>,
     task: JoinHandle<()>,
@@ -332,7 +332,7 @@ impl Rings {
     }
 }
 
-/// Deletes some keys of earlier rounds; each must be there.
+/// Deletes some keys from earlier rounds and checks that each existed.
 async fn delete_some(stage: &mut Stage<'_>, seed: u64) -> anyhow::Result<()> {
     let skip = usize::try_from(seed % DELETED_OF as u64)?;
     let names: Vec<String> =
@@ -349,7 +349,7 @@ async fn delete_some(stage: &mut Stage<'_>, seed: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Reads what earlier rounds have left, which must not have changed, and adds what this one leaves.
+/// Adds this round's final values to the expected state, then verifies the keys of all rounds.
 async fn settle(
     stage: &mut Stage<'_>,
     found: BTreeMap<String, Option<Vec<u8>>>,
@@ -370,7 +370,7 @@ async fn settle(
             let expected = Answer::Bulk(value.clone());
             ensure!(
                 answer == expected,
-                "after everything was settled, {name} has changed from {} to {}",
+                "after the cluster settled, {name} has changed from {} to {}",
                 expected.text(),
                 answer.text()
             );

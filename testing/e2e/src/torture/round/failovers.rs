@@ -1,5 +1,5 @@
-//! Shell. A round of faults that three copies have to hide: each hits a copy, or all on one host,
-//! while the others are complete, and lasts until every key has an answer again.
+//! Shell. A round of faults that replication must mask. Each hits one replica, or all replicas on
+//! one host, while the others are in sync, and lasts until every key is available again.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -20,19 +20,19 @@ use crate::status::{Server, Status};
 use crate::torture::plan::{Fault, Victim};
 use crate::{http, wait};
 
-/// So many that each server, and each move, has some of them.
+/// Enough keys for every shard and every handoff to include some.
 const PROBED_KEYS: u32 = 200;
 const PROBE_EVERY: Duration = Duration::from_millis(5);
-/// Keys that each round adds, so that moves and fills take a while, and their bytes.
+/// The count and size in bytes of the keys that each round adds to slow handoffs and snapshots.
 const BALLAST: (u32, usize) = (1_000, 10_000);
-/// How long a fault lasts at most after the answers are back, in milliseconds.
+/// The maximum time that a fault lasts after the keys are available again, in milliseconds.
 const MAX_LINGER_MS: u32 = 300;
 
-/// Writes to all servers with one command, again and again.
+/// Repeatedly writes to all shards with a single command.
 #[derive(Default)]
 struct Probe {
     n_answers: Cell<u64>,
-    /// Between two that were acknowledged.
+    /// The longest gap between two acknowledged writes.
     longest: Cell<Duration>,
     stops: Cell<bool>,
 }
@@ -54,17 +54,17 @@ impl Probe {
         client.require(&delete, &PROBED_KEYS.to_string()).await
     }
 
-    /// Waits for the answer to a write that is still to be sent.
+    /// Waits until a write that is sent after this call has been acknowledged.
     async fn answered(&self) -> anyhow::Result<()> {
         let before = self.n_answers.get();
-        wait::until("every key is answered", SERVES_WITHIN, async || {
+        wait::until("every key is available", SERVES_WITHIN, async || {
             (self.n_answers.get() > before + 1).then_some(()).ok_or("not yet")
         })
         .await
     }
 }
 
-/// What clients may have seen.
+/// Runs the round's failovers. Returns the outages that clients may have seen.
 pub(super) async fn drive(
     stage: &mut Stage<'_>,
     options: &Options,
@@ -81,7 +81,7 @@ pub(super) async fn drive(
             status.rebalance.is_none() && status.servers.iter().all(|it| it.role == "member");
         if is_at_rest && !options.no_scale {
             let servers = if status.servers.len() > 3 { 3 } else { 4 + random.below(2) };
-            // Refused while a server of that name is being deleted.
+            // The request is rejected while a shard of the same name is being deleted.
             let asked = stage.cluster.change("/scale", json!({ "servers": servers })).await;
             stage.summary.changes += u64::from(asked.is_ok());
         }
@@ -95,7 +95,7 @@ pub(super) async fn drive(
             seen.extend(victims);
         }
         if let Fault::Stop(_) = fault {
-            // It explains no error.
+            // A graceful shutdown must cause no client errors.
             seen.clear();
             wait_gone(&processes).await?;
         }
@@ -106,7 +106,7 @@ pub(super) async fn drive(
         let until_ms = unix_ms() + as_ms(AFTER_SERVING);
         outages.extend(seen.into_iter().map(|victim| Outage { victim, from_ms, until_ms }));
         let pause = probe.longest.take();
-        stage.story.tell(&format!("no answer for {pause:?}"));
+        stage.story.tell(&format!("unavailable for {pause:?}"));
         stage.summary.pauses.push(pause);
         stage.summary.during_moves += u32::from(status.rebalance.is_some());
         *stage.summary.faults.entry(fault.nemesis()).or_default() += 1;
@@ -127,24 +127,24 @@ async fn add_ballast(stage: &mut Stage<'_>, round: &Round) -> anyhow::Result<()>
     Ok(())
 }
 
-/// Copies that their servers can do without: a leader, any one, or those on the host of any one.
+/// Picks replicas that their shards can spare: a leader, any replica, or all those on one host.
 async fn choose(stage: &Stage<'_>, random: &mut Random) -> anyhow::Result<(Status, Vec<String>)> {
     let (kind, number) = (random.below(4), random.below(1 << 16) as usize);
-    wait::until("a server has all its copies", SERVES_WITHIN, async || {
+    wait::until("a shard has all replicas in sync", SERVES_WITHIN, async || {
         let status: Status = http::get(&stage.cluster.http, "/status?count=false").await?;
         let spare: Vec<_> = status.servers.iter().flat_map(spare_copies).collect();
         let among: Vec<_> = spare.iter().filter(|(.., leads)| *leads || kind >= 2).collect();
-        let (chosen, host, _) = among.get(number % among.len().max(1)).context("none has")?;
+        let (chosen, host, _) = among.get(number % among.len().max(1)).context("no candidate")?;
         let hit = spare.iter().filter(|(name, on, _)| name == chosen || kind == 3 && on == host);
         let victims: Vec<_> = hit.map(|(name, ..)| name.clone()).collect();
         let runs = |name: &String| stage.cluster.process_of(&Party::Server(name.clone())).is_ok();
-        ensure!(victims.iter().all(runs), "{victims:?} do not run");
+        ensure!(victims.iter().all(runs), "{victims:?} are not running");
         Ok((status, victims))
     })
     .await
 }
 
-/// Of a server with three complete copies: the name of each, its host, and whether it leads.
+/// The name, host and leadership of each replica, if at least three are in sync.
 fn spare_copies(server: &Server) -> impl Iterator<Item = (String, &String, bool)> {
     let copies = server.copies.iter().filter(|copies| copies.complete >= 3);
     copies.flat_map(|copies| {
