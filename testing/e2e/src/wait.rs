@@ -22,7 +22,7 @@ pub async fn until<T, E: Debug>(
         match condition().await {
             Ok(result) => return Ok(result),
             Err(seen) if began.elapsed() >= limit => {
-                bail!("timed out after {limit:?} waiting until {what}; last seen: {seen:?}")
+                bail!("{what}: timed out after {limit:?}; last seen: {seen:?}")
             }
             Err(_) => {
                 let [least, most] = LOOK_EVERY;
